@@ -12,11 +12,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/lookup"
 )
-
-// tlsPrefix precedes addresses at which a server uses TLS.
-const tlsPrefix = "tls:"
 
 // maxReply limits the response to a login, in bytes.
 const maxReply = 512
@@ -54,24 +52,31 @@ func (e *LoginError) Error() string {
 // Dial connects to a server, "host:port", "unix:/path" or "/path", with "tls:" in front if it
 // uses TLS, and logs in.
 func (a *Access) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if _, _, err := address.ParseServer(addr); err != nil {
+		return nil, err
+	}
 	return a.DialWith(ctx, lookup.Dial, addr)
 }
 
-// DialWith is like Dial, but dial opens the connection.
+// DialWith is like Dial, but dial opens the connection. It gets an address that Dial would refuse as it is,
+// with the network "tcp", as it may have names of its own.
 func (a *Access) DialWith(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error), addr string) (net.Conn, error) {
-	plain, secure := strings.CutPrefix(addr, tlsPrefix)
+	server, secure, err := address.ParseServer(addr)
+	network, target := server.Network(), server.Target()
+	if err != nil {
+		network, target = "tcp", strings.TrimPrefix(addr, address.TLSPrefix)
+	}
 	if a.User != "" && a.OnlyTLS && !secure {
 		return nil, fmt.Errorf("%s has no TLS: the password is not sent there", addr)
 	}
-	network, address := endpoint(plain)
-	nc, err := dial(ctx, network, address)
+	nc, err := dial(ctx, network, target)
 	if err != nil || (!secure && a.User == "") {
 		return nc, err
 	}
 	raw := nc
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	if secure {
-		nc, err = a.encrypt(ctx, nc, network, address)
+		nc, err = a.encrypt(ctx, nc, network, target)
 	}
 	switch {
 	case err != nil || a.User == "":
@@ -95,11 +100,11 @@ func (a *Access) DialWith(ctx context.Context, dial func(ctx context.Context, ne
 }
 
 // encrypt performs the TLS handshake on nc and returns the TLS connection.
-func (a *Access) encrypt(ctx context.Context, nc net.Conn, network, address string) (net.Conn, error) {
+func (a *Access) encrypt(ctx context.Context, nc net.Conn, network, target string) (net.Conn, error) {
 	host := "localhost"
 	if network != "unix" {
 		var err error
-		host, _, err = net.SplitHostPort(address)
+		host, _, err = net.SplitHostPort(target)
 		if err != nil {
 			return nil, err
 		}

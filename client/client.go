@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
-
-	"github.com/attunekv/attune/internal/lookup"
 )
 
 // DefaultTimeout is the Timeout that [New] sets. It is longer than a controller's own limit for
@@ -128,11 +126,10 @@ func (c *Client) connect(ctx context.Context) (*conn, error) {
 func (c *Client) dial(ctx context.Context, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout())
 	defer cancel()
-	dial := c.DialContext
-	if dial == nil {
-		dial = lookup.Dial
+	if c.DialContext == nil {
+		return c.Access.Dial(ctx, addr)
 	}
-	return c.Access.DialWith(ctx, dial, addr)
+	return c.Access.DialWith(ctx, c.DialContext, addr)
 }
 
 // ErrorLine returns the line with which the server rejected the operation that failed with err:

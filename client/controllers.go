@@ -51,15 +51,3 @@ func (cs *controllers) failed(at uint32) {
 
 // after returns the index that follows at, wrapping around at the end of the list.
 func (cs *controllers) after(at uint32) uint32 { return (at + 1) % uint32(len(cs.addrs)) }
-
-// endpoint returns the arguments of net.Dial for an address: a path, with or without "unix:"
-// before it, is a unix socket.
-func endpoint(addr string) (network, address string) {
-	if path, ok := strings.CutPrefix(addr, "unix:"); ok {
-		return "unix", path
-	}
-	if strings.Contains(addr, "/") {
-		return "unix", addr
-	}
-	return "tcp", addr
-}

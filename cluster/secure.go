@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/rawio"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
@@ -112,9 +113,8 @@ func verifyCert(conn *tls.Conn, name, addr string) error {
 		return &tlsError{fmt.Sprintf("the certificate of %s is for clients only, not for controllers", printable([]byte(name)))}
 	}
 	hosts := []string{name}
-	host, _, _ := net.SplitHostPort(addr)
-	if host != "" && host != "localhost" && !net.ParseIP(host).IsLoopback() { // every machine has that name
-		hosts = append(hosts, host)
+	if host := address.Of(addr).Host(); host != "" && !host.IsLoopback() { // every machine has that name
+		hosts = append(hosts, string(host))
 	}
 	if err := tlsfiles.For(cert, hosts...); err != nil {
 		return &tlsError{fmt.Sprintf("the certificate of %s must name it, or the host of its peer address: %s", printable([]byte(name)), printable([]byte(err.Error())))}

@@ -19,6 +19,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/enginetest"
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
 )
@@ -182,8 +183,8 @@ func dial(t testing.TB, n *Node) *client {
 
 func dialAddr(t testing.TB, addr string) *client {
 	t.Helper()
-	kind, address := config.SplitAddr(addr)
-	c, err := simnet.Dialer(t)(context.Background(), kind, address)
+	to := address.Of(addr)
+	c, err := simnet.Dialer(t)(context.Background(), to.Network(), to.Target())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,9 +1,7 @@
 package kvadapter
 
 import (
-	"net"
-
-	"github.com/attunekv/attune/kvadapter/internal/serverurl"
+	"github.com/attunekv/attune/internal/address"
 )
 
 // EachServer returns a Batcher for each server in use, those of pinned lists included. It reaches that server whatever
@@ -25,8 +23,8 @@ func (s *Shards) ServerNames() (names []string) {
 		return nil
 	}
 	for _, addr := range s.servers.SingleServers() {
-		if host, _, err := net.SplitHostPort(addr); err == nil && serverurl.IsHost(host) && net.ParseIP(host) == nil {
-			names = append(names, host)
+		if server, _ := address.ParseTCP(addr); server.Host().IsName() {
+			names = append(names, string(server.Host()))
 		}
 	}
 	return names

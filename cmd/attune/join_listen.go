@@ -1,13 +1,13 @@
 package main
 
 import (
-	"net"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/address"
 )
 
 // This file derives the setting listen for the command that `attune join` prints.
@@ -32,18 +32,16 @@ func (n *newController) listen(like []string) string {
 // clientAddress translates one address of the copied member, without its TLS prefix and options. shift is added to the
 // port if the cluster is on one machine.
 func (n *newController) clientAddress(like string, shift int) string {
-	host, port, _ := net.SplitHostPort(like) // a socket has neither
+	at := address.Of(like)
 	switch {
-	case n.sameMachine() && strings.HasPrefix(like, "unix:"):
+	case n.sameMachine() && at.IsSocket():
 		return like + "." + n.name()
-	case n.sameMachine() && portOf(like) != 0:
-		return net.JoinHostPort(host, strconv.Itoa(portOf(like)+shift))
-	case n.sameMachine() || strings.HasPrefix(like, "unix:"):
-		return like
-	case settings.IsWildcard(host) || settings.IsLocal(like): // a port for this machine must not open to the network
+	case n.sameMachine() && at.Port() != 0:
+		return address.TCP(at.Host(), at.Port()+shift).String()
+	case n.sameMachine() || at.IsWildcard() || at.IsLocal(): // a port for this machine must not open to the network
 		return like
 	}
-	return net.JoinHostPort(n.placeholder(host), port)
+	return at.WithHost(address.Host(n.placeholder(string(at.Host())))).String()
 }
 
 // placeholder returns the word that stands for a host of the copied member's setting listen.
@@ -110,12 +108,4 @@ func (n *newController) takenPorts() map[int]bool {
 }
 
 // portOf returns the port of an address as the setting listen has it. It is 0 for a unix socket and for any free port.
-func portOf(addr string) int {
-	plain, _ := config.SplitTLS(addr)
-	if strings.HasPrefix(plain, "unix:") {
-		return 0
-	}
-	_, port, _ := net.SplitHostPort(plain)   // empty after an error
-	number, _ := net.LookupPort("tcp", port) // 0 after an error
-	return number
-}
+func portOf(addr string) int { return config.ListenAddress(addr).Port() }

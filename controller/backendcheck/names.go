@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/lookup"
 )
 
@@ -63,7 +63,7 @@ func (n *Names) Run(ctx context.Context, log *zap.Logger, r Resolver, inUse func
 // severalAddresses reports whether a name seems to stand for several machines. One machine may have an address of each
 // family.
 func severalAddresses(ctx context.Context, r Resolver, name string) (bool, error) {
-	if strings.EqualFold(strings.TrimSuffix(name, "."), "localhost") {
+	if address.Host(name).IsLocalhost() {
 		return false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookup.Timeout)

@@ -1,16 +1,16 @@
 package config
 
 import (
-	"net"
-
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/address"
 )
 
 // DefaultLevel returns the level of a new cluster whose settings name none, which is linearizable. The exception is a
 // controller that no peer can join. It holds the only copy, which is exact at any level, so it gets the cheapest one.
 func (c *Config) DefaultLevel() consistency.Level {
-	_, gossipPort, _ := net.SplitHostPort(c.Gossip)
-	canBeFound := c.StateDir() != "" && gossipPort != "0"
+	gossip := address.Of(c.Gossip)
+	anyPort := gossip.IsTCP() && gossip.Port() == 0
+	canBeFound := c.StateDir() != "" && !anyPort
 	if c.seeksPeers() || canBeFound {
 		return consistency.Linearizable
 	}

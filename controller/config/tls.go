@@ -2,10 +2,9 @@ package config
 
 import (
 	"crypto/tls"
-	"net"
-	"net/netip"
 	"strings"
 
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -61,7 +60,7 @@ func (c *Config) validateTLS() error {
 func (c *Config) Unprotected(plainGossip bool) string {
 	var ports []string
 	add := func(setting, addr string, plain bool) {
-		if plain && addr != "" && !strings.HasPrefix(addr, "unix:") && !onlyLocal(addr) {
+		if plain && addr != "" && !address.Of(addr).IsLocal() {
 			ports = append(ports, setting+" "+addr)
 		}
 	}
@@ -75,13 +74,6 @@ func (c *Config) Unprotected(plainGossip bool) string {
 	}
 	add("admin", c.Admin, c.AdminTLS.Plain())
 	return strings.Join(ports, ", ")
-}
-
-// onlyLocal reports whether an address is reachable only from this machine.
-func onlyLocal(addr string) bool {
-	host, _, _ := net.SplitHostPort(addr)
-	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || (err == nil && ip.IsLoopback())
 }
 
 // TLSClients says whether clients need a certificate.

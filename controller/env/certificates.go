@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/filewatch"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/internal/userinput"
@@ -55,8 +55,8 @@ func (c *Certificates) OfPort(own tlsfiles.Names) (*tlsfiles.Files, error) {
 	if c.cfg.PeerTLS.On() && names == c.cfg.PeerTLS.Files.Or(c.cfg.TLS) {
 		names.Peer = true
 		// If the address is unknown until the cluster is open, any name is accepted.
-		if host, _, _ := net.SplitHostPort(cmp.Or(c.cfg.PeerAdvertise, c.cfg.Peer)); host != "" && !net.ParseIP(host).IsUnspecified() {
-			names.PeerHosts = c.cfg.Name + " " + host
+		if host := address.Of(cmp.Or(c.cfg.PeerAdvertise, c.cfg.Peer)).Host(); !host.IsWildcard() {
+			names.PeerHosts = c.cfg.Name + " " + string(host)
 		}
 	}
 	c.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/lookup"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
@@ -26,22 +27,25 @@ func (e *Env) Listen(addr, setting string) (net.Listener, error) {
 // Listen opens a listener at addr, which is host:port or unix:PATH. setting is the name of the flag that addr comes
 // from, for error messages.
 func Listen(addr, setting string) (net.Listener, error) {
-	network, address := config.SplitAddr(lookup.ListenAddr(addr))
-	return ListenOn(net.ListenConfig{}, network, address, setting)
+	at, err := address.Parse(lookup.ListenAddr(addr))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", setting, err)
+	}
+	return ListenOn(net.ListenConfig{}, at.Network(), at.Target(), setting)
 }
 
 // ListenOn is like [Listen], but takes the arguments of net.Listen. A unix socket on which no process answers was left
 // behind by a killed process, and is replaced.
-func ListenOn(options net.ListenConfig, network, address, setting string) (net.Listener, error) {
-	l, err := options.Listen(context.Background(), network, address)
+func ListenOn(options net.ListenConfig, network, target, setting string) (net.Listener, error) {
+	l, err := options.Listen(context.Background(), network, target)
 	if err != nil && network == "unix" {
-		if c, dialErr := net.Dial(network, address); dialErr == nil {
+		if c, dialErr := net.Dial(network, target); dialErr == nil {
 			c.Close()
-			return nil, fmt.Errorf("unix:%s: another process is listening there", address)
+			return nil, fmt.Errorf("unix:%s: another process is listening there", target)
 		}
-		if st, statErr := os.Lstat(address); statErr == nil && st.Mode()&os.ModeSocket != 0 {
-			os.Remove(address)
-			l, err = options.Listen(context.Background(), network, address)
+		if st, statErr := os.Lstat(target); statErr == nil && st.Mode()&os.ModeSocket != 0 {
+			os.Remove(target)
+			l, err = options.Listen(context.Background(), network, target)
 		}
 	}
 	if errors.Is(err, syscall.EADDRINUSE) {

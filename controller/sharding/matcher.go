@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/clienthash"
 	"github.com/attunekv/attune/internal/lookup"
 	"github.com/attunekv/attune/internal/status"
@@ -29,9 +30,7 @@ const (
 // clientAddrs returns the addresses of the setting listen as clients write them. peer is the advertised peer address.
 func clientAddrs(listen []string, peer string) (addrs []string) {
 	for _, at := range listen {
-		plain, _ := config.SplitTLS(at)
-		_, addr := config.SplitAddr(plain)
-		addrs = append(addrs, cluster.Reachable(addr, peer))
+		addrs = append(addrs, cluster.Reachable(config.ListenAddress(at).Target(), peer))
 	}
 	return addrs
 }
@@ -126,17 +125,13 @@ func (m *matcher) match(ctx context.Context, servers []clienthash.Server, all li
 // isOnlyServerNamed reports whether server i is the only server of the list that matches name.
 func isOnlyServerNamed(servers []clienthash.Server, i int, name string) bool {
 	called := func(s clienthash.Server) bool {
-		host, _, _ := net.SplitHostPort(s.Addr)
+		at, _ := address.ParseTCP(s.Addr) // a socket has no host
+		host := string(at.Host())
 		firstLabel, _, _ := strings.Cut(host, ".")
-		isShortName := name == firstLabel && !isIP(host)
+		isShortName := name == firstLabel && !at.Host().IsIP()
 		return name == s.Name || name == s.Addr || name == host || isShortName
 	}
 	return called(servers[i]) && !slices.ContainsFunc(servers[:i], called) && !slices.ContainsFunc(servers[i+1:], called)
-}
-
-func isIP(host string) bool {
-	_, err := netip.ParseAddr(host)
-	return err == nil
 }
 
 // resolve maps each host:port in addrs to a list of IP:port, with one element for each IP address of the host.

@@ -19,7 +19,7 @@ var valid = map[string]string{
 var invalid = map[string]string{
 	"tls://10.0.0.1:8000": `leave out "//"`, "http://me:secret@cache:1": `leave out "http://"`, "me:secret@cache:1": "has a login",
 	"${HOST}:8000": "variables", "$HOST:8000": "variables", "10.0.0.300:8000": "IPv4", "10.0.1:8000": "IPv4", "010.0.0.1:8000": "IPv4",
-	"*:11211": "0.0.0.0", "a..b:1": "stray dot", "a,b:1": "','", "[::g]:1": "':'", "11211:1": "number", "a:1 b:1": "commas",
+	"*:11211": "0.0.0.0", "a..b:1": "stray dot", "a,b:1": "','", "[::g]:1": "':'", "0:1": "0.0.0.0", "a:1 b:1": "commas",
 	"cache": "missing port", "": "missing port", "::1:8000": "colons", "cache:65536": "0 to 65535", "cache:8ooo": "0 to 65535",
 	"unix:": "no path", "unix://": "no path", "unix:/" + strings.Repeat("a", 108): "at most",
 }
@@ -58,7 +58,7 @@ func TestClientsMayWriteOnlyAPath(t *testing.T) {
 }
 
 func TestHostAloneGetsTheDefaultPort(t *testing.T) {
-	for text, want := range map[string]string{"a": "a:7", "a:1": "a:1", "::1": "[::1]:7", "[::1]": "[::1]:7", "6380": "", "${A}": "", "a:1:2": ""} {
+	for text, want := range map[string]string{"a": "a:7", "a:1": "a:1", "::1": "[::1]:7", "[::1]": "[::1]:7", "${A}": "", "a:1:2": ""} {
 		if a, err := ParseWithDefault(text, 7); a.String() != want || (err != nil) != (want == "") {
 			t.Errorf("%s is %q, %v, want %q", text, a, err, want)
 		}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"strconv"
 	"strings"
 	"unicode"
 )
@@ -40,19 +39,16 @@ func (h Host) IsLoopback() bool { return h.IsLocalhost() || h.IP().IsLoopback() 
 // container runtimes are.
 func (h Host) check() error {
 	name := string(h)
-	_, notPort := strconv.ParseUint(name, 10, 16)
 	stray := strings.IndexFunc(name, isStray)
 	switch {
 	case !h.IsName():
 		return nil
-	case name == "*":
-		return errors.New("for all addresses of the machine, write 0.0.0.0 in place of *")
+	case name == "*", name == "0":
+		return errors.New("for all addresses of the machine, write 0.0.0.0")
 	case strings.ContainsAny(name, "${"):
 		return errors.New("variables are not expanded")
 	case stray >= 0:
 		return fmt.Errorf("a host name cannot contain %q", []rune(name[stray:])[0])
-	case notPort == nil:
-		return errors.New("its host is a number")
 	case strings.Contains(name, ".") && strings.Trim(name, "0123456789.") == "":
 		return errors.New("an IPv4 address has four numbers of 0 to 255, without leading zeros")
 	case strings.HasPrefix(name, ".") || strings.Contains(name, ".."):

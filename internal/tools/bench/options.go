@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/attunekv/attune/internal/address"
 )
 
 // Limits of Options. They turn typing errors into messages, instead of exhausting the machine.
@@ -112,12 +114,12 @@ func (o *Options) Validate() error {
 			continue
 		}
 		if err := o.validHashing(side.list); err != nil {
-			return fmt.Errorf("--%s: %w", side.flag, err)
+			return fmt.Errorf("--%s %w", side.flag, err)
 		}
 		addrs := Addresses(side.list)
 		for _, addr := range addrs {
-			if err := validAddress(addr); err != nil {
-				return fmt.Errorf("--%s %q: %w", side.flag, addr, err)
+			if _, _, err := address.ParseServer(addr); err != nil {
+				return fmt.Errorf("--%s %w", side.flag, err)
 			}
 		}
 		if o.Conns > 0 && o.Conns < len(addrs) {
@@ -233,36 +235,6 @@ func (o *Options) String() string {
 		b.WriteString(o.Duration.String())
 	}
 	return b.String()
-}
-
-// tlsPrefix precedes addresses at which a server uses TLS.
-const tlsPrefix = "tls:"
-
-// validAddress accepts the addresses that [network] can split.
-func validAddress(addr string) error {
-	addr = strings.TrimPrefix(addr, tlsPrefix)
-	if path, ok := strings.CutPrefix(addr, "unix:"); ok {
-		if path == "" {
-			return errors.New("unix: lacks its path")
-		}
-		return nil
-	}
-	_, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return errors.New("must be host:port or unix:/path")
-	}
-	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return fmt.Errorf("port %q: must be between 1 and 65535", port)
-	}
-	return nil
-}
-
-// network returns the arguments of net.Dial for a valid address.
-func network(addr string) (netw, address string) {
-	if path, ok := strings.CutPrefix(addr, "unix:"); ok {
-		return "unix", path
-	}
-	return "tcp", addr
 }
 
 // maxPID is the largest process id: 2^22 on Linux, 2^31 elsewhere.

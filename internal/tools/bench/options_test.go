@@ -23,7 +23,7 @@ func TestValidateNamesTheFlag(t *testing.T) {
 		{"--server", func(o *Options) { o.Server = "" }},
 		{"--server", func(o *Options) { o.Server = "localhost" }},
 		{"--server", func(o *Options) { o.Server = "localhost:0" }},
-		{"--server", func(o *Options) { o.Server = "localhost:http" }},
+		{"--server", func(o *Options) { o.Server = "localhost:8ooo" }},
 		{"--server", func(o *Options) { o.Server = "unix:" }},
 		{"--vs", func(o *Options) { o.VS = ":70000" }},
 		{"--server", func(o *Options) { o.Server = "localhost:1,localhost" }},

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/lookup"
 )
 
@@ -30,7 +31,7 @@ type target struct {
 // connections.
 func newTarget(ctx context.Context, o *Options, name, server string, pids PIDs) (*target, error) {
 	t := &target{o: o, name: name, server: server, addrs: Addresses(server), pids: pids, driver: o.driver, fill: filler(o.Values.Max)}
-	if strings.Contains(server, tlsPrefix) {
+	if strings.Contains(server, address.TLSPrefix) {
 		t.driver = netDriver
 	}
 	if t.driver == nil {
@@ -135,8 +136,11 @@ func (t *target) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if t.o.Dial != nil {
 		return t.o.Dial(ctx, addr)
 	}
-	netw, address := network(addr)
-	return lookup.Dial(ctx, netw, address)
+	server, _, err := address.ParseServer(addr)
+	if err != nil {
+		return nil, err
+	}
+	return lookup.Dial(ctx, server.Network(), server.Target())
 }
 
 func (t *target) close() {

@@ -2,6 +2,7 @@ package memcached
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/binary"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/rawio"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/internal/userinput"
@@ -62,15 +64,12 @@ func (s *memcachedServer) handshake(ctx context.Context, nc net.Conn) (_ net.Con
 
 // startTLS performs the TLS handshake on nc.
 func (s *memcachedServer) startTLS(ctx context.Context, nc net.Conn) (net.Conn, error) {
-	host, _, err := net.SplitHostPort(s.Addr)
-	if err != nil {
-		host = "localhost" // a Unix socket
-	}
-	config := s.access.tls.Client(host)
+	server, _ := address.ParseTCP(s.Addr) // a Unix socket has no host
+	config := s.access.tls.Client(cmp.Or(string(server.Host()), "localhost"))
 	config.DynamicRecordSizingDisabled = true // see pipeTLSBuffer
 	recorder := &firstBytesConn{Conn: rawio.Conn(nc)}
 	conn := tls.Client(recorder, config)
-	err = conn.HandshakeContext(ctx)
+	err := conn.HandshakeContext(ctx)
 	var plain tls.RecordHeaderError
 	switch {
 	case errors.As(err, &plain) && bytes.HasPrefix(recorder.text, tooManyConns):

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter/internal/base"
@@ -173,10 +174,14 @@ func (m *Store) newFleet(spec string, inUse []fleet.Member) (*memcachedFleet, er
 // checkMemcachedAddr requires a port: with a default one, the 11212 of "cache1:11211,11212"
 // would be a host, and keys would silently move.
 func checkMemcachedAddr(addr string) error {
-	if strings.HasPrefix(addr, "/") || serverurl.IsHostPort(addr) {
-		return nil
+	err := serverurl.CheckHostPort(addr)
+	if strings.HasPrefix(addr, "/") {
+		_, _, err = address.ParseServer(addr)
 	}
-	return fmt.Errorf("backend memcached: server %q: want host:port or /path/to/socket", addr)
+	if err != nil {
+		return fmt.Errorf("backend memcached: server %q: want host:port or /path/to/socket: %w", addr, err)
+	}
+	return nil
 }
 
 // server returns the server in use with that address and those options, or else a new one. If only the options are

@@ -3,15 +3,11 @@ package serverurl
 import (
 	"errors"
 	"fmt"
-	"net"
-	"net/netip"
 	"net/url"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/internal/userinput"
 )
@@ -83,25 +79,12 @@ func Parse(rest string) (*url.URL, error) {
 	return u, nil
 }
 
-// IsHostPort reports whether addr is a valid host with a port.
-func IsHostPort(addr string) bool {
-	host, port, err := net.SplitHostPort(addr)
-	n, bad := strconv.ParseUint(port, 10, 16)
-	return err == nil && IsHost(host) && bad == nil && n != 0
-}
-
-// IsHost reports whether host is an IP address or may be a name. A host whose last label is a number is not a name,
-// but a mistyped IPv4 address.
-func IsHost(host string) bool {
-	if _, err := netip.ParseAddr(host); err == nil {
-		return true
+// CheckHostPort returns why addr is not the host and the port of a server.
+func CheckHostPort(addr string) error {
+	server, err := address.ParseTCP(addr)
+	lacksHost := strings.Trim(string(server.Host()), "0123456789") == "" // a number is a port after a stray comma
+	if err == nil && (lacksHost || server.Port() == 0) {
+		return fmt.Errorf("%q is not host:port: want a host, and a port of 1 to 65535", addr)
 	}
-	for _, r := range host {
-		if !unicode.IsLetter(r) && !unicode.IsMark(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-._", r) {
-			return false
-		}
-	}
-	labels := strings.Split(strings.TrimSuffix(host, "."), ".")
-	last := labels[len(labels)-1]
-	return !slices.Contains(labels, "") && strings.Trim(last, "0123456789") != ""
+	return err
 }

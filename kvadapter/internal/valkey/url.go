@@ -3,10 +3,10 @@ package valkey
 import (
 	"errors"
 	"fmt"
-	"net"
 	"strconv"
 	"strings"
 
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/userinput"
 	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 )
@@ -79,18 +79,18 @@ func parseValkey(spec string) (o valkeyOptions, err error) {
 	if err := o.checkSentinelLogin(); err != nil {
 		return fail("%v", err)
 	}
-	port := "6379"
+	port := 6379
 	if o.master != "" {
-		port = "26379"
+		port = 26379
 	}
 	var servers []string
 	for addr := range strings.SplitSeq(u.Host, ",") {
 		addr = strings.TrimSpace(addr)
-		if _, _, err := net.SplitHostPort(addr); err != nil {
-			addr = net.JoinHostPort(strings.Trim(addr, "[]"), port)
+		if server, err := address.ParseWithDefault(addr, port); err == nil {
+			addr = server.Target()
 		}
-		if !serverurl.IsHostPort(addr) {
-			return fail("server %q: want host:port", addr)
+		if err := serverurl.CheckHostPort(addr); err != nil {
+			return fail("server %q: want host:port: %v", addr, err)
 		}
 		servers = append(servers, addr)
 	}

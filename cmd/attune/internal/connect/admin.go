@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"os"
 	"strings"
@@ -18,6 +16,7 @@ import (
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/client/shell"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/status"
 )
 
@@ -132,21 +131,12 @@ func FindServers(ctx context.Context, f *pflag.FlagSet, servers []string) ([]str
 // withAdminHost translates addr, an address that a controller reports, into one that can be dialed from this
 // machine. It replaces a loopback or wildcard host by the host of the controller's admin address.
 func withAdminHost(addr, its string) string {
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil || strings.HasPrefix(addr, "unix:") {
-		return addr
-	}
-	ip, err := netip.ParseAddr(host)
-	localOrAny := err == nil && (ip.IsUnspecified() || ip.IsLoopback())
-	if host != "" && !localOrAny {
+	at := address.Of(addr)
+	if !at.IsWildcard() && !at.Host().IP().IsLoopback() {
 		return addr
 	}
 	its, _ = admin.SplitURL(its)
-	host, _, err = net.SplitHostPort(its)
-	if err != nil || strings.HasPrefix(its, "unix:") || host == "" {
-		host = "127.0.0.1"
-	}
-	return net.JoinHostPort(host, port)
+	return at.WithHost(cmp.Or(address.Of(its).Host(), "127.0.0.1")).String()
 }
 
 // Post sends a request that changes state, and decodes the response into v, unless that is nil.

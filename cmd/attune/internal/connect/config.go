@@ -3,7 +3,6 @@ package connect
 import (
 	"cmp"
 	"fmt"
-	"net"
 	"os"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/internal/userinput"
 )
@@ -136,7 +136,7 @@ func (s *configured) fillTLS(f *pflag.FlagSet, server clientPort) {
 	switch {
 	case adminTLS && (asksAdmin || !server.secure):
 		own, mutual = s.AdminTLS.Files.Or(s.TLS), s.AdminTLS.Mode == config.TLSMutual
-	case asksAdmin && !settings.IsLocal(s.adminAddress()):
+	case asksAdmin && !address.Of(s.adminAddress()).IsLocal():
 		return // with a CA, only a local admin address may answer in plain text
 	case server.secure:
 		own, mutual = s.ListenTLS.Or(s.TLS), s.AdminTLS.Mode == config.TLSMutual
@@ -185,13 +185,13 @@ func (s *configured) adminAddress() string {
 // dialed returns addr in a form that can be dialed. It replaces a wildcard host by the loopback address or, for
 // TLS, by the host of the setting peer, because certificates name that host.
 func (s *configured) dialed(addr string, secure bool) string {
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil || !settings.IsWildcard(host) {
+	at := address.Of(addr)
+	if !at.IsWildcard() {
 		return addr
 	}
-	peer, _, err := net.SplitHostPort(s.Peer)
-	if err != nil || !secure || settings.IsWildcard(peer) {
-		return net.JoinHostPort("127.0.0.1", port)
+	peer := address.Of(s.Peer).Host()
+	if !secure || peer.IsWildcard() {
+		return at.WithHost("127.0.0.1").String()
 	}
-	return net.JoinHostPort(peer, port)
+	return at.WithHost(peer).String()
 }

@@ -3,9 +3,9 @@ package connect
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/status"
 )
 
@@ -37,7 +37,7 @@ func Redirect(at *admin.Client, v *status.Summary, name string) error {
 		return err
 	}
 	_, https := admin.SplitURL(at.Addr)
-	if https && !strings.HasPrefix(addr, "unix:") { // or the token would go to the peer unencrypted
+	if https && !address.Of(addr).IsSocket() { // or the token would go to the peer unencrypted
 		addr = "https://" + addr
 	}
 	at.Addr = addr

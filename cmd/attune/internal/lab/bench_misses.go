@@ -47,7 +47,7 @@ ignored. The column op_count repeats a line. Commas, semicolons or tabs separate
 			if err := o.Validate(); err != nil {
 				return err
 			}
-			login, err := connect.ClientAccess(cmd.Flags(), strings.Split(o.Server+","+o.VS, ","))
+			login, err := connect.ClientAccess(cmd.Flags(), append(bench.Addresses(o.Server), bench.Addresses(o.VS)...))
 			if err != nil {
 				return err
 			}

@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/lookup"
 )
 
@@ -63,7 +65,10 @@ func parseSeeds(join string) ([]string, error) {
 	}
 	seeds := settings.List(join)
 	for i, seed := range seeds {
-		if _, _, err := net.SplitHostPort(seed); err != nil {
+		if _, err := address.ParseWithDefault(seed, 0); err != nil {
+			return nil, fmt.Errorf("--join: %w", err)
+		}
+		if !address.Of(seed).IsTCP() {
 			seeds[i] = net.JoinHostPort(strings.Trim(seed, "[]"), gossipPort)
 		}
 	}
@@ -87,7 +92,7 @@ func (s *joinSettings) complete(lookup hostLookup, machine []netip.Addr) error {
 	first := s.listen[0]
 	host, port, _ := net.SplitHostPort(first[len(settings.TLSPrefix(first)):])
 	name := host
-	if name == "0.0.0.0" || name == "::" || name == "" {
+	if address.Host(host).IsWildcard() {
 		name, _ = os.Hostname()
 	}
 	s.name = cmp.Or(s.name, name+"-"+port)
@@ -106,8 +111,7 @@ func (s *joinSettings) joinsOnThisMachine(lookup hostLookup, machine []netip.Add
 	ofNeighbour := func(ip netip.Addr) bool { return slices.Contains(machine, ip) && !slices.Contains(own, ip) }
 	near := 0
 	for _, seed := range s.seeds {
-		host, _, _ := net.SplitHostPort(seed)
-		if ip := net.ParseIP(host); host == "localhost" || ip.IsLoopback() || ip.IsUnspecified() {
+		if host := address.Of(seed).Host(); host.IsLoopback() || host.IP().IsUnspecified() {
 			return true
 		}
 		// One such seed proves nothing, as Debian resolves the name of every machine to loopback there.
@@ -158,11 +162,11 @@ func (s *joinSettings) reachableAddr(lookup hostLookup) (string, error) {
 
 // ips returns the IP addresses of host:port. A name may have none yet, as its machine may start later.
 func (lookup hostLookup) ips(addr string) (all []netip.Addr) {
-	host, _, _ := net.SplitHostPort(addr[len(settings.TLSPrefix(addr)):])
-	if ip, err := netip.ParseAddr(host); err == nil {
-		return []netip.Addr{ip}
+	host := config.ListenAddress(addr).Host()
+	if host.IsIP() {
+		return []netip.Addr{host.IP()}
 	}
-	found, _ := lookup(host)
+	found, _ := lookup(string(host))
 	for _, text := range found {
 		if ip, err := netip.ParseAddr(text); err == nil {
 			all = append(all, ip)

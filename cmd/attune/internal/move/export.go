@@ -166,11 +166,7 @@ func (e *exporter) warnAboutNamespace() {
 func (e *exporter) watchEvictions(ctx context.Context) func() int64 {
 	var all []func() int64
 	for _, s := range e.fleet.Servers {
-		addr := s.Addr
-		if strings.HasPrefix(addr, "/") {
-			addr = "unix:" + addr
-		}
-		all = append(all, watchEvictions(ctx, client.Access{}, addr))
+		all = append(all, watchEvictions(ctx, client.Access{}, s.Addr))
 	}
 	return func() (sum int64) {
 		for _, evictions := range all {

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/address"
 )
 
 // This file turns the text of a setting, as people write it, into its value.
@@ -176,7 +177,7 @@ func beginsAddress(word string) bool {
 	word, _, _ = strings.Cut(word, "?")
 	plain, secure := config.SplitTLS(word)
 	isSocket := strings.HasPrefix(plain, "unix:") || strings.HasPrefix(plain, "/")
-	if secure || isSocket || IsIP(plain) || strings.Contains(plain, "://") {
+	if secure || isSocket || address.Host(plain).IsIP() || strings.Contains(plain, "://") {
 		return true
 	}
 	host, port, err := net.SplitHostPort(plain)
