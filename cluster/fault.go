@@ -6,13 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/address"
 )
 
 // Kinds of a [Fault].
@@ -327,9 +328,9 @@ func (fs *faults) gossipLost(addr string, anyPort bool) bool {
 	if fs.active.Load() == nil {
 		return false
 	}
-	host, _, _ := net.SplitHostPort(addr)
+	host := address.Of(addr).Host()
 	lost, _ := fs.effectOn(fs.members.nameAt(func(name, gossip string) bool {
-		at, _, _ := net.SplitHostPort(gossip)
+		at := address.Of(gossip).Host()
 		sameHost := anyPort && at == host
 		return gossip == addr || (sameHost && fs.partitioned(name))
 	}))

@@ -3,7 +3,6 @@ package sharding
 import (
 	"context"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -141,13 +140,13 @@ func (m *matcher) resolve(ctx context.Context, addrs []string) map[string][]stri
 	found := make([][]string, len(addrs))
 	var resolving sync.WaitGroup
 	for i, addr := range addrs {
-		host, port, err := net.SplitHostPort(addr)
+		at, err := address.ParseTCP(addr)
 		if err != nil {
 			continue // a Unix socket
 		}
 		resolving.Go(func() {
-			for _, ip := range m.ipsOf(ctx, host) {
-				found[i] = append(found[i], net.JoinHostPort(ip.String(), port))
+			for _, ip := range m.ipsOf(ctx, string(at.Host())) {
+				found[i] = append(found[i], at.WithIP(ip).Target())
 			}
 		})
 	}

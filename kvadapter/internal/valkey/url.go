@@ -86,10 +86,12 @@ func parseValkey(spec string) (o valkeyOptions, err error) {
 	var servers []string
 	for addr := range strings.SplitSeq(u.Host, ",") {
 		addr = strings.TrimSpace(addr)
-		if server, err := address.ParseWithDefault(addr, port); err == nil {
+		server, err := address.ParseWithDefault(addr, port)
+		if err == nil {
 			addr = server.Target()
+			err = serverurl.CheckHostPort(addr)
 		}
-		if err := serverurl.CheckHostPort(addr); err != nil {
+		if err != nil {
 			return fail("server %q: want host:port: %v", addr, err)
 		}
 		servers = append(servers, addr)
