@@ -58,12 +58,16 @@ func (p *proxyProcess) install(program string) {
 
 func (p *proxyProcess) start() {
 	p.install(attune)
+	p.startAs(exec.Command(p.path("attune"), "proxy", "--config", p.path("proxy.ini")))
+}
+
+func (p *proxyProcess) startAs(cmd *exec.Cmd) {
 	log, err := os.Create(p.path("log"))
 	if err != nil {
 		p.t.Fatal(err)
 	}
 	defer log.Close()
-	p.cmd = exec.Command(p.path("attune"), "proxy", "--config", p.path("proxy.ini"))
+	p.cmd = cmd
 	p.cmd.Stderr = log
 	if err := p.cmd.Start(); err != nil {
 		p.t.Fatal(err)

@@ -9,6 +9,7 @@
 //	exec_linux.go     both sides of the exec
 //	outcome_linux.go  asking for a reload, and learning its outcome
 //	listeners.go      listening sockets, whether new or inherited
+//	activation.go     those that systemd has opened
 //	lookups.go        the IP addresses of their host names
 //	handover.go       the format of the handover
 package reload

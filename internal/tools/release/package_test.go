@@ -231,6 +231,13 @@ func install(t *testing.T, deb, files string) {
 	run("systemctl restart attune@n2; until attune ready --admin 127.0.0.1:9092; do sleep 0.1; done")
 	want("attune get greeting -s 127.0.0.1:8002", "hello")
 
+	// A reload reports its outcome, and a client that connects while no proxy runs is served.
+	run("echo controllers = 127.0.0.1:8000 >>/etc/attune/proxy.ini; systemctl enable --now attune-proxy.socket attune-proxy")
+	want("attune get greeting -s 127.0.0.1:11211; systemctl reload attune-proxy", "hello")
+	want("echo max-conns = many >>/etc/attune/proxy.ini; systemctl reload attune-proxy 2>/dev/null || echo failed; sed -i '$d' /etc/attune/proxy.ini", "failed")
+	want("systemctl kill -s KILL attune-proxy; attune get greeting -s 127.0.0.1:11211", "hello")
+	want("systemctl stop attune-proxy 2>/dev/null; attune get greeting -s 127.0.0.1:11211", "hello")
+
 	// The manual's upgrade keeps changed settings, asks no question, and does not stop the controller.
 	manual, err := os.ReadFile(filepath.Join(root, "docs/upgrading.md"))
 	upgrade := regexp.MustCompile("`(dpkg [^`]*)FILE`").FindSubmatch(manual)

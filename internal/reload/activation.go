@@ -1,0 +1,51 @@
+package reload
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/coreos/go-systemd/v22/activation"
+
+	"github.com/attunekv/attune/internal/address"
+)
+
+// AddActivated inherits the sockets that systemd has passed to this process. systemd keeps them open while no proxy runs, so
+// new connections wait during a restart. It fails if one of them does not accept connections.
+func (all *Listeners) AddActivated() error {
+	sockets, err := activation.Listeners()
+	if err != nil {
+		return err
+	}
+	for _, socket := range sockets {
+		if socket == nil {
+			return errors.New("systemd passes a socket that accepts no connections: use only ListenStream in the socket unit")
+		}
+		at := socket.Addr().String()
+		if socket.Addr().Network() == "unix" {
+			at = "unix:" + at
+		}
+		all.inherited = append(all.inherited, Listener{Address: at, Activated: true, socket: socket})
+	}
+	return nil
+}
+
+// CheckActivated returns an error if Listen was not called for a socket of systemd. That socket would stay open, and its
+// clients would wait for ever.
+func (all *Listeners) CheckActivated() error {
+	for _, l := range all.inherited {
+		if l.Activated {
+			return fmt.Errorf("systemd listens at %s for this proxy, but listen lacks that address: add it, or change ListenStream in the socket unit and restart", l.Address)
+		}
+	}
+	return nil
+}
+
+// isFor reports whether l is the socket of an address in the settings, which may spell it otherwise than systemd does.
+func (l Listener) isFor(text string) bool {
+	if !l.Activated {
+		return l.Address == text
+	}
+	has, wanted := address.Of(l.Address), address.Of(text)
+	bothWildcards := has.IsWildcard() && wanted.IsWildcard()
+	return has == wanted || (bothWildcards && has.Port() == wanted.Port())
+}
