@@ -5,7 +5,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/address"
 )
@@ -22,7 +21,7 @@ func (n *newController) listen(like []string) string {
 	var all []string
 	for _, addr := range like {
 		plain, _ := config.SplitTLS(addr)
-		prefix := settings.TLSPrefix(addr)
+		prefix, _ := address.CutTLS(addr)
 		options := addr[len(prefix)+len(plain):]
 		all = append(all, prefix+n.clientAddress(plain, shift)+options)
 	}

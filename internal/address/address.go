@@ -132,6 +132,17 @@ func ParseServer(text string) (a Address, secure bool, err error) {
 	return a, secure, err
 }
 
+// CutTLS divides an address at which a server listens into its prefix for TLS, which may be empty, and the rest. The prefixes
+// are [TLSPrefix], and memcached's btls: and mtls:. Clients never need a certificate with btls:, and always need one with mtls:.
+func CutTLS(text string) (prefix, plain string) {
+	for _, prefix := range []string{TLSPrefix, "btls:", "mtls:"} {
+		if plain, found := strings.CutPrefix(text, prefix); found {
+			return prefix, plain
+		}
+	}
+	return "", text
+}
+
 // TCP returns the address of a port at a host.
 func TCP(host Host, port int) Address { return Address{network: "tcp", host: host, port: port} }
 

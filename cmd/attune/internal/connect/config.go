@@ -164,14 +164,17 @@ type clientPort struct {
 // clientAddress chooses an address from the setting listen. It prefers an address with TLS if secure is true,
 // and one without TLS otherwise.
 func (s *configured) clientAddress(secure bool) clientPort {
-	i := slices.IndexFunc(s.Listen, func(addr string) bool { return (settings.TLSPrefix(addr) != "") == secure })
+	i := slices.IndexFunc(s.Listen, func(addr string) bool {
+		_, hasTLS := config.SplitTLS(addr)
+		return hasTLS == secure
+	})
 	addr, _, _ := strings.Cut(s.Listen[max(i, 0)], "?")
-	prefix := settings.TLSPrefix(addr)
+	prefix, plain := address.CutTLS(addr)
 	if prefix == "" {
 		return clientPort{address: s.dialed(addr, false)}
 	}
 	required := prefix == "tls:" && s.TLSClients == config.RequireCertificate
-	return clientPort{address: "tls:" + s.dialed(addr[len(prefix):], true), secure: true, mutual: required || prefix == "mtls:"}
+	return clientPort{address: "tls:" + s.dialed(plain, true), secure: true, mutual: required || prefix == "mtls:"}
 }
 
 // adminAddress returns the setting admin as --admin takes it.

@@ -89,8 +89,8 @@ func (s *joinSettings) complete(lookup hostLookup, machine []netip.Addr) error {
 		i := slices.Index(s.listen, addr)
 		s.listen = slices.Concat([]string{addr}, s.listen[:i], s.listen[i+1:])
 	}
-	first := s.listen[0]
-	host, port, _ := net.SplitHostPort(first[len(settings.TLSPrefix(first)):])
+	_, first := address.CutTLS(s.listen[0])
+	host, port, _ := net.SplitHostPort(first) // the name has the port as it was written
 	name := host
 	if address.Host(host).IsWildcard() {
 		name, _ = os.Hostname()

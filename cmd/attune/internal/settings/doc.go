@@ -19,5 +19,5 @@
 //  6. When the file changes, [Reload] repeats these steps, rejects a file that looks truncated, and gives the new
 //     limit to the running controller.
 //
-// [List] and [TLSPrefix] let other commands read addresses as the settings do.
+// [List] lets other commands read addresses as the settings do.
 package settings
