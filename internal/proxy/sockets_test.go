@@ -84,7 +84,7 @@ func TestClientThatClosesOnlyItsSendingSideIsServed(t *testing.T) {
 }
 
 func TestWritesThatTheirClientHasGivenUpFail(t *testing.T) {
-	for _, timeout := range []time.Duration{20 * time.Millisecond, 50 * time.Millisecond, 250 * time.Millisecond} {
+	for _, timeout := range []time.Duration{20 * time.Millisecond, 50 * time.Millisecond, 150 * time.Millisecond} {
 		playNumbered(t, nil, func(s *stage) {
 			s.a.host.Freeze(true)
 			u := s.connect()

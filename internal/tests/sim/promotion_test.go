@@ -1,13 +1,9 @@
 package sim
 
 import (
-	"slices"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
@@ -17,8 +13,6 @@ func TestSimLeaderOfTwoKilledWhileItPromotes(t *testing.T) {
 	for name, learnerAhead := range map[string]bool{"equal logs": false, "the learner is ahead": true} {
 		t.Run(name, func(t *testing.T) {
 			s := shape{controllers: 4, shards: 2, replicas: 2, keyspaces: "k: shards=1"}
-			var groups raftGroups
-			s.tune = groups.collect
 			everyLevel(t, orderedLevels, s, func(w *world) {
 				kept := w.fill(w.n(1), "k:", 20, "v")
 				holders := w.holdersOfLastShard()
@@ -36,8 +30,8 @@ func TestSimLeaderOfTwoKilledWhileItPromotes(t *testing.T) {
 					w.tasks.Go(func() { w.do(leader, history.Op{Kind: history.Set, Key: "k:late", Value: "v"}) })
 					time.Sleep(10 * time.Millisecond)
 				}
-				atFollower := groups.uncommitted(follower)
-				atLearner := groups.uncommitted(w.except(leader, follower)...)
+				atFollower := uncommitted(follower)
+				atLearner := uncommitted(w.except(leader, follower)...)
 				if atFollower != 1 || atLearner == 0 || (atLearner > atFollower) != learnerAhead {
 					w.t.Fatalf("the moment is missed: the follower has %d uncommitted entries, and the learner %d", atFollower, atLearner)
 				}
@@ -51,25 +45,11 @@ func TestSimLeaderOfTwoKilledWhileItPromotes(t *testing.T) {
 	}
 }
 
-// raftGroups collects the ordered engines of a run.
-type raftGroups struct {
-	owners sync.Map // the name of its controller, for each consistency.Group
-}
-
-func (g *raftGroups) collect(c *controller.Config) {
-	c.Hooks.Wrap = func(e consistency.Engine) consistency.Engine {
-		if group, ok := e.(consistency.Group); ok {
-			g.owners.Store(group, c.Name)
-		}
-		return e
-	}
-}
-
 // uncommitted counts the log entries at some machines that these do not know to be committed.
-func (g *raftGroups) uncommitted(at ...*machine) (entries uint64) {
-	for group, owner := range g.owners.Range {
-		if slices.ContainsFunc(at, func(m *machine) bool { return m.name == owner }) {
-			st := group.(consistency.Group).Status()
+func uncommitted(at ...*machine) (entries uint64) {
+	for _, m := range at {
+		for _, group := range m.process.groups.list() {
+			st := group.Status()
 			entries += st.Last - st.Commit
 		}
 	}

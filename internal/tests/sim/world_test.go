@@ -94,6 +94,7 @@ type process struct {
 	node   atomic.Pointer[controller.Node] // nil until it is open
 	killed atomic.Bool
 	exited chan struct{}
+	groups groups
 	err    error // why it exited with a failure; set before exited is closed
 }
 
@@ -276,7 +277,7 @@ func (w *world) start(machines ...*machine) {
 		m.starts++
 		cfg := w.config(m)
 		cfg.Log = w.journal.logger(m, &p.killed)
-		hooks := config.Hooks{Net: p.host, Wrap: cfg.Hooks.Wrap, AfterStep: func(change config.Change, step int) {
+		hooks := config.Hooks{Net: p.host, Wrap: p.groups.collect(cfg.Hooks.Wrap), AfterStep: func(change config.Change, step int) {
 			if fn := w.onStep.Load(); fn != nil && !p.killed.Load() {
 				(*fn)(m, change, step)
 			}
