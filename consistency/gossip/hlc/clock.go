@@ -22,7 +22,7 @@ const (
 func VersionAt(ms int64) attune.Version { return attune.Version(max(ms-epoch, 0)) << timeShift }
 
 // Millis is the time of a version, in unix milliseconds.
-func Millis(v attune.Version) int64 { return int64(v>>timeShift) + epoch }
+func Millis(v attune.Version) int64 { return v.Millis() }
 
 // LastUse has, for each value of the node bits, the newest version that is known to have it; 0 if there is none.
 type LastUse [Nodes]attune.Version
