@@ -25,6 +25,7 @@
 //	BoundedCounter no increment is executed twice
 //	OneWinner      no two cas of one version are stored
 //	SomeOrder      concurrent commands leave a key as some order of them does on one memcached
+//	NoOldValue     no value outlives a write that has failed at a proxy
 //	NotRevived     no touch brings a deleted item back
 //
 // The first four check the levels at which one leader orders all writes. The next five check

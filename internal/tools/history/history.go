@@ -39,6 +39,7 @@ type Op struct {
 	Key     string
 	Value   string
 	Compare uint64      // CAS; the version of an [Eviction]
+	Oldest  uint64      // of an Eviction: a version up to Compare that the key had reached before it
 	Delta   uint64      // Incr, Decr
 	TTL     int         // of the stored item, in seconds; 0 is forever
 	Read    ReadOptions // Get

@@ -139,7 +139,7 @@ func (s *sequence) bound(events []*Event) {
 		if (e.Op.Kind == Delete || e.Op.Kind == Flush) && e.writes() {
 			r := &removal{low: pos, high: never}
 			if e.Op.evicts() {
-				r = &removal{low: e.Op.Compare, high: e.Op.Compare + 1, since: e.Call}
+				r = &removal{low: e.Op.Oldest, high: e.Op.Compare + 1, since: e.Call}
 			}
 			key := e.Op.Key
 			if e.Op.Kind == Flush {

@@ -49,6 +49,7 @@ func FreshReads(h History) error {
 		for i := range events {
 			e := &events[i]
 			switch {
+			case e.Op.evicts():
 			case e.Op.Kind == Delete || e.Op.Kind == Flush:
 				mortal = true
 			case e.Out.Status == Hit && e.Out.Version != 0:
@@ -59,8 +60,10 @@ func FreshReads(h History) error {
 				known = append(known, e)
 			}
 		}
+		evictions := events.evictions()
 		err := ordered(known, reads, func(first, second *Event) error {
-			if second.Out.Version >= first.Out.Version || (second.Out.Status == Miss && mortal) {
+			removed := second.Out.Status == Miss && (mortal || mayHaveEvicted(evictions, first, second.Return))
+			if second.Out.Version >= first.Out.Version || removed {
 				return nil
 			}
 			return fmt.Errorf("a read returns an older version than one known before its call:\n%v\n%v", *first, *second)
