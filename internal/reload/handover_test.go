@@ -19,17 +19,18 @@ var record = flag.String("record", "", "write the handover of this release to th
 // example has each field of a handover. A release that adds one must give it a zero value when it compares older recordings.
 func example() *Handover {
 	n1 := Controller{Address: "tls:cache:8000", IP: "10.0.0.1"}
+	debtors := []Debtor{{User: []byte("sh\xf6p"), Password: []byte("\xffsecret"), Debts: []Debt{{Key: []byte("k\xff"), Age: time.Second, LastingAge: time.Minute}}}}
 	return &Handover{
 		Format: format, Reloads: Counts{OK: 3, Failed: 1},
 		Listeners:   []Listener{{Address: ":11211", Bound: "[::]:11211", Descriptor: 3}},
 		TakesAnswer: true, Lookups: Lookups{"app": {netip.MustParseAddr("10.0.0.9")}},
 		State: State{
 			Seed:     1<<64 - 1,
-			Ports:    []Port{{Listener: "[::]:11211", Controllers: []Controller{n1, {Address: "unix:/run/attune/socket"}}, Current: n1, Serves: true}},
+			Ports:    []Port{{Listener: "[::]:11211", Controllers: []Controller{n1, {Address: "unix:/run/attune/socket"}}, Current: n1, Serves: true, Debtors: debtors}},
 			PausedAt: time.Date(2027, 1, 2, 3, 4, 5, 6, time.UTC),
 			Slots:    []Slot{{ID: 1<<63 + 1, Round: 7}},
 			Clients: []Client{{
-				Descriptor: 9, Listener: "[::]:11211", Input: slices.Clip([]byte("set k 0 0 2\r\n\xff")), Discard: 5, DiscardLine: true,
+				Descriptor: 9, Listener: "[::]:11211", Input: slices.Clip([]byte("set k 0 0 2\r\n\xff")), Discard: 5, DiscardLine: true, UnreadFor: time.Millisecond,
 				Parser: Parser{true, true, true, true, true, true, true},
 				User:   []byte("sh\xf6p"), Password: []byte("\xffsecret"), MayLogIn: true, Served: true, OwesError: true, Slot: Slot{ID: 2, Round: 1},
 			}},
@@ -57,6 +58,7 @@ func TestHandoversOfAllReleasesAreRead(t *testing.T) {
 		want := example()
 		if filepath.Base(file) == "0.9.0.json" {
 			want.State.Clients[0].MayLogIn = false
+			want.State.Clients[0].UnreadFor, want.State.Ports[0].Debtors = 0, nil
 			want.TakesAnswer, want.Lookups = false, nil
 		}
 		if h, err := read(bytes.NewReader(recorded)); !reflect.DeepEqual(h, want) {

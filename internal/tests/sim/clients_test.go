@@ -249,6 +249,9 @@ func (l *load) finish() (all history.History) {
 			Level: w.levelOf(r.Workload.Prefix), Sharded: w.sharded(), Workload: r.Workload, History: withoutRejected(h), Final: &final,
 			Rules: l.rules, StableMembers: l.stableOwners, Unsearched: unsearched,
 		}
+		if l.proxies != nil {
+			w.allowRemovals(&trial)
+		}
 		trial.Rules.Skew = cmp.Or(trial.Rules.Skew, versionSkew)
 		if l.hops {
 			trial.Process = history.ByClient
