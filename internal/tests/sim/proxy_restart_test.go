@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 )
@@ -34,4 +35,22 @@ func TestSimProxyAvoidsAMinorityThatHasRestarted(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestSimPeersThatHaveStoppedMakeNoMinority(t *testing.T) {
+	withAndWithoutShards(t, shape{level: eventual, controllers: 5, durable: true}, func(t *testing.T, s shape) {
+		simulate(t, s, func(w *world) {
+			for _, m := range w.machines[2:] {
+				w.must(w.stop(m))
+			}
+			w.restart(w.n(1))
+			time.Sleep(30 * time.Second)
+			p := w.pipeline(w.n(1))
+			defer p.Close()
+			w.must(p.ask("readiness\r\n", ""))
+			if line, err := p.replies.ReadString('\n'); err != nil || strings.Contains(line, "side=minority") {
+				t.Errorf("n1 announces %q, %v", line, err)
+			}
+		})
+	})
 }
