@@ -38,9 +38,16 @@ func TestProxyServesConnectionsThatWaitedAtTheSocketOfSystemd(t *testing.T) {
 		for _, end := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL, syscall.SIGTERM} {
 			c := dial(t, network, at)
 			c.send("set k 0 0 1\r\nv\r\n")
+			impatient := dial(t, network, at)
+			impatient.send("set given-up 0 0 1\r\nv\r\n")
+			impatient.Close()
 			p.configure(controllers, "listen = "+prefix+at)
 			p.startAs(p.activated(socket))
 			c.expect("STORED\r\n")
+
+			p.await("/metrics", `attune_proxy_failed_commands_total{outcome="not_executed"} 1`)
+			c.send("get given-up\r\n")
+			c.expect("END\r\n")
 
 			p.reload("ok", 1)
 			p.configure(controllers, "listen = "+p.listen) // the clients of the socket would wait for ever

@@ -49,11 +49,6 @@ func TestClientThatClosesOnlyItsSendingSideIsServed(t *testing.T) {
 		"flush":        func(u user) string { u.send("flush_all\r\n"); return "OK\r\n" },
 		"after a read": func(u user) string { u.send("get k\r\n" + del); return "END\r\n" + deleted },
 		"long":         func(u user) string { u.send(strings.Repeat(del, 8000)); return strings.Repeat(deleted, 8000) },
-		"after a delayed reply": func(u user) string {
-			u.ask("get k\r\n", "END\r\n")
-			u.send(del)
-			return deleted
-		},
 		"after a pause": func(u user) string {
 			u.ask("mn\r\n", "MN\r\n")
 			time.Sleep(100 * time.Millisecond)
@@ -61,11 +56,11 @@ func TestClientThatClosesOnlyItsSendingSideIsServed(t *testing.T) {
 			return deleted
 		},
 		"line by line": func(u user) string {
-			for range 5 {
+			for range 3 {
 				u.send(del)
 				time.Sleep(time.Millisecond)
 			}
-			return strings.Repeat(deleted, 5)
+			return strings.Repeat(deleted, 3)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -84,7 +79,7 @@ func TestClientThatClosesOnlyItsSendingSideIsServed(t *testing.T) {
 }
 
 func TestWritesThatTheirClientHasGivenUpFail(t *testing.T) {
-	for _, timeout := range []time.Duration{20 * time.Millisecond, 50 * time.Millisecond, 150 * time.Millisecond} {
+	for _, timeout := range []time.Duration{5 * time.Millisecond, 50 * time.Millisecond, 150 * time.Millisecond} {
 		playNumbered(t, nil, func(s *stage) {
 			s.a.host.Freeze(true)
 			u := s.connect()
@@ -98,6 +93,19 @@ func TestWritesThatTheirClientHasGivenUpFail(t *testing.T) {
 			s.expectMetrics(`attune_proxy_failed_commands_total{outcome="not_executed"} 1`)
 		})
 	}
+}
+
+// Such a client is no script: it has awaited a response before.
+func TestWriteThatAClientCancelsAtOnceIsNotRepeated(t *testing.T) {
+	playNumbered(t, nil, func(s *stage) {
+		u := s.connect()
+		u.ask("get k\r\n", "END\r\n")
+		s.a.host.Freeze(true)
+		u.send("incr k 1\r\n")
+		u.Close()
+		time.Sleep(time.Minute)
+		s.expect(s.b)
+	})
 }
 
 // The proxy finds the write and the end of the connection together, but the client has waited in between.

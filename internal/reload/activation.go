@@ -10,15 +10,15 @@ import (
 )
 
 // AddActivated inherits the sockets that systemd has passed to this process. systemd keeps them open while no proxy runs, so
-// new connections wait during a restart. It fails if one of them does not accept connections.
-func (all *Listeners) AddActivated() error {
+// new connections wait during a restart. It reports whether there are any, and fails if one of them does not accept connections.
+func (all *Listeners) AddActivated() (found bool, err error) {
 	sockets, err := activation.Listeners()
 	if err != nil {
-		return err
+		return false, err
 	}
 	for _, socket := range sockets {
 		if socket == nil {
-			return errors.New("systemd passes a socket that accepts no connections: use only ListenStream in the socket unit")
+			return false, errors.New("systemd passes a socket that accepts no connections: use only ListenStream in the socket unit")
 		}
 		at := socket.Addr().String()
 		if socket.Addr().Network() == "unix" {
@@ -26,7 +26,7 @@ func (all *Listeners) AddActivated() error {
 		}
 		all.inherited = append(all.inherited, Listener{Address: at, Activated: true, socket: socket})
 	}
-	return nil
+	return len(sockets) > 0, nil
 }
 
 // CheckActivated returns an error if Listen was not called for a socket of systemd. That socket would stay open, and its
