@@ -24,6 +24,11 @@ func (u user) closeWrite() {
 	}
 }
 
+func (f *fake) acceptedConnections() (n int) {
+	f.change(func() { n = f.accepted })
+	return n
+}
+
 // timesReceived returns how often f has received a command.
 func (f *fake) timesReceived(line string) (n int) {
 	f.change(func() {
@@ -93,6 +98,22 @@ func TestWritesThatTheirClientHasGivenUpFail(t *testing.T) {
 			s.expectMetrics(`attune_proxy_failed_commands_total{outcome="not_executed"} 1`)
 		})
 	}
+}
+
+func TestWriteThatIsGivenUpWhileTheProxyConnectsIsNotExecuted(t *testing.T) {
+	playNumbered(t, nil, func(s *stage) {
+		s.a.host.Freeze(true)
+		s.b.change(func() { s.b.distance = 200 * time.Millisecond })
+		before := s.b.acceptedConnections()
+		u := s.connect()
+		u.send("incr k 1\r\n")
+		for s.b.acceptedConnections() == before {
+			time.Sleep(time.Millisecond)
+		}
+		u.Close()
+		time.Sleep(time.Minute)
+		s.expect(s.b)
+	})
 }
 
 // Such a client is no script: it has awaited a response before.
