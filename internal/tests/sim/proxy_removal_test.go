@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/tools/history"
@@ -169,4 +170,21 @@ func TestSimFailedSetLeavesAValueThatCannotBeEvicted(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSimRemovalHasTheLoginAndNamespaceOfItsClient(t *testing.T) {
+	everyLevel(t, outerLevels, shape{controllers: 3, tune: withShop(t)}, func(w *world) {
+		p := w.pipelineTo(w.startProxiesTo(shopPort, client.Access{})[0])
+		outside := w.fill(w.n(1), "k", 1, "old;")
+		w.must(p.ask("set auth 0 0 11\r\nshop secret\r\nset k0 0 0 1\r\nv\r\n", "STORED\r\nSTORED\r\n"))
+		time.Sleep(time.Second)
+		mend := w.cutOffProxies()
+		time.Sleep(time.Second)
+		w.failAll(p, "delete %s\r\n", outside)
+		mend()
+		time.Sleep(10 * time.Second)
+		p.SetDeadline(time.Now().Add(patience))
+		w.must(p.ask("get k0\r\n", "END\r\n"))
+		w.must(w.have(outside, "old;"))
+	})
 }
