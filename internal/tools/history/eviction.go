@@ -8,7 +8,7 @@ import "slices"
 // It may remove older versions: its tombstone replaces them at a replica that lags, and a copy or a correction has a
 // newer version than the cas value that clients see.
 func Eviction(session int, key string, version uint64, at int64) Event {
-	return Event{Client: session, Session: session, Op: Op{Kind: Delete, Key: key, Compare: version, Oldest: version}, Call: at, Return: Forever}
+	return Event{Client: session, Session: session, Op: Op{Kind: Delete, Key: key, Compare: version}, Call: at, Return: Forever}
 }
 
 // evicts reports whether o is that of an [Eviction].

@@ -39,10 +39,13 @@ type Op struct {
 	Key     string
 	Value   string
 	Compare uint64      // CAS; the version of an [Eviction]
-	Oldest  uint64      // of an Eviction: a version up to Compare that the key had reached before it
 	Delta   uint64      // Incr, Decr
 	TTL     int         // of the stored item, in seconds; 0 is forever
 	Read    ReadOptions // Get
+
+	// Owed marks a removal of [History.WithRemovals]. Oldest is then a version up to Compare that the key had reached before it.
+	Owed   bool
+	Oldest uint64
 }
 
 func (o Op) String() string {

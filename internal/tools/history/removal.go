@@ -45,7 +45,7 @@ func (h History) WithRemovals(notExecuted func(Event) bool) (all History) {
 // removalBefore returns the removal of a value whose write was called before a time. h has the events of one key. found is false if
 // there is no such write.
 func (h History) removalBefore(at int64) (op Op, found bool) {
-	op = Op{Kind: Delete, Key: h[0].Op.Key, Compare: 1}
+	op = Op{Kind: Delete, Key: h[0].Op.Key, Compare: 1, Owed: true}
 	var writes History
 	for _, e := range h {
 		if e.puts() && e.Call < at {

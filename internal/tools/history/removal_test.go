@@ -69,9 +69,7 @@ func TestFailedWriteExplainsOnlyTheLossOfAnOlderValue(t *testing.T) {
 	} {
 		h = h.WithRemovals(func(Event) bool { return false })
 		errs := map[string]error{"Linearizable": Linearizable(h, ""), "Causal": Causal(h, Rules{}), "Eventual": Eventual(h, Rules{})}
-		if name != "the removed value returns" { // it knows only that the removal follows that version
-			errs["Sequential"] = Sequential(h, BySession)
-		}
+		errs["Sequential"] = Sequential(h, BySession)
 		for check, err := range errs {
 			if err == nil {
 				t.Errorf("%s: %s accepts that", name, check)

@@ -73,6 +73,7 @@ type sequence struct {
 type removal struct {
 	low, high uint64
 	since     int64 // an eviction explains no miss before this time
+	owed      bool  // see Op.Owed
 }
 
 const never = math.MaxUint64
@@ -139,7 +140,10 @@ func (s *sequence) bound(events []*Event) {
 		if (e.Op.Kind == Delete || e.Op.Kind == Flush) && e.writes() {
 			r := &removal{low: pos, high: never}
 			if e.Op.evicts() {
-				r = &removal{low: e.Op.Oldest, high: e.Op.Compare + 1, since: e.Call}
+				r = &removal{low: e.Op.Compare, high: e.Op.Compare + 1, since: e.Call}
+			}
+			if e.Op.Owed {
+				r.low, r.owed = e.Op.Oldest, true
 			}
 			key := e.Op.Key
 			if e.Op.Kind == Flush {
@@ -212,12 +216,21 @@ func (s *sequence) walk(events []*Event) error {
 			if !ok {
 				return wrong(e, "a process misses an item that it has seen, without a delete since then")
 			}
+			if s.onlyProxiesRemove(key) {
+				removed[key] = max(begin, removed[key])
+			}
 			if begin > pos {
 				pos, at = begin, e
 			}
 		}
 	}
 	return nil
+}
+
+// onlyProxiesRemove reports whether a key has removals, and all of them follow writes that have failed at a proxy.
+func (s *sequence) onlyProxiesRemove(key string) bool {
+	removals := slices.Concat(s.deletes[key], s.deletes[""])
+	return len(removals) > 0 && !slices.ContainsFunc(removals, func(r *removal) bool { return !r.owed })
 }
 
 // gap returns the lowest position, not before pos, at which key may be absent by a time.
