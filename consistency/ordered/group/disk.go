@@ -1,10 +1,6 @@
 package group
 
-import (
-	"time"
-
-	"go.etcd.io/raft/v3"
-)
+import "time"
 
 // This file has what a member does about a disk that is slow or full.
 
@@ -35,22 +31,22 @@ func (c *Core) diskFull() error {
 	return c.cfg.DiskFull()
 }
 
-// hasSpace reports whether the disk of a peer is not known to be full or slow.
-func (c *Core) hasSpace(id uint64) bool { return c.cfg.PeerFull == nil || !c.cfg.PeerFull(id) }
-
-// yieldForDisk transfers leadership if this disk is full or slow, and that of another voter is not. It reports whether such a
-// transfer is in progress.
-func (c *Core) yieldForDisk() bool {
-	slow := c.cfg.DiskSlow != nil && c.cfg.DiskSlow()
-	unfit := slow || c.diskFull() != nil
-	if !c.isLeader() || !unfit {
-		return false
+// diskHandicap returns what the disk of a member makes of it as a leader.
+func (c *Core) diskHandicap(id uint64) handicap {
+	var full, slow bool
+	if id == c.cfg.ID {
+		full = c.diskFull() != nil
+		slow = c.cfg.DiskSlow != nil && c.cfg.DiskSlow()
+	} else if c.cfg.PeerDisk != nil {
+		full, slow = c.cfg.PeerDisk(id)
 	}
-	to := c.bestSuccessorAmong(c.hasSpace)
-	if to != 0 && c.raft.BasicStatus().LeadTransferee == raft.None {
-		c.raft.TransferLeader(to)
+	switch {
+	case full:
+		return fullDisk
+	case slow:
+		return slowDisk
 	}
-	return to != 0
+	return noHandicap
 }
 
 // SaveCommit writes the commit index, which otherwise waits for the next entry.

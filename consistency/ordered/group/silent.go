@@ -23,6 +23,7 @@ func (c *Core) PeerSilent(id uint64) {
 		return
 	}
 	c.silent = id
+	c.placement.noteUnrest(c.now)
 	if !leads || !c.conf.voter(c.cfg.ID) {
 		return
 	}

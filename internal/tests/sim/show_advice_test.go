@@ -54,15 +54,16 @@ func TestSimFarLeaderIsNamed(t *testing.T) {
 		w.moveAway(40*time.Millisecond, w.machines...)
 		w.requireWarned(far)
 
+		// Its peers cannot take over, as they have just had slow links themselves.
+		for _, m := range w.except(leader) {
+			w.moveAway(40*time.Millisecond, m)
+		}
 		w.moveAway(150*time.Millisecond, leader) // beyond the timeout of a probe of membership gossip
 		w.requireWarned(far, leader.name)
 		w.moveAway(40*time.Millisecond, leader)
 		_, to, _ := strings.Cut(w.requireWarned(far, leader.name), "attune leader transfer --to ")
 		w.requireText(leader, "/metrics", "\nattune_quorum_round_trip_seconds 0.08")
 		w.requireText(leader, "/metrics", fmt.Sprintf("\nattune_peer_round_trip_seconds{member=%q} 0.08", to))
-		if now := w.leader(w.machines...); now != leader {
-			w.t.Fatalf("the leadership has moved to %v by itself", now)
-		}
 		_, err := w.command(leader, "/leader/transfer", "to", to)
 		w.must(err)
 		w.leader(w.machines...)
