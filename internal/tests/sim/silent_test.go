@@ -70,7 +70,7 @@ func (s *story) suspectAtRandom() {
 	}
 }
 
-// leaderChanges returns a function that counts the elections since this call.
+// leaderChanges returns a function that counts the terms since this call, in all groups of n1.
 func (w *world) leaderChanges() func() int {
 	sumOfTerms := func() (sum int) {
 		for _, g := range w.n(1).process.groups.list() {
@@ -182,6 +182,11 @@ func TestSimSlownessCausesNoElection(t *testing.T) {
 	for name, burden := range map[string]func(w *world){
 		"slow syncs":  slowSyncs,
 		"far regions": (*world).spreadOverRegions,
+		"one long sync": func(w *world) {
+			leader := w.busiestLeader()
+			leader.disk.delay.Store(int64(700 * time.Millisecond))
+			time.AfterFunc(100*time.Millisecond, func() { leader.disk.delay.Store(0) })
+		},
 		"large values": func(w *world) {
 			slowSyncs(w)
 			for i, m := range w.machines {
@@ -215,17 +220,19 @@ func (w *world) spreadOverRegions() {
 	w.net.SetDistance(func(from, to netip.Addr) time.Duration { return (places[from] - places[to]).Abs() })
 }
 
-func TestSimRecurringPauseCostsOneElection(t *testing.T) {
+// The test compares leaders and not terms, as votes may be split.
+func TestSimRecurringPauseMovesTheLeaderOnce(t *testing.T) {
 	simulate(t, shape{level: linearizable, controllers: 3, durable: true}, func(w *world) {
-		changes := w.leaderChanges()
-		for range 10 {
-			w.freeze(w.busiestLeader())
+		for i := range 10 {
+			paused := w.leader(w.machines...)
+			w.freeze(paused)
 			time.Sleep(400 * time.Millisecond)
 			w.heal()
 			time.Sleep(w.between(2*time.Second, 4*time.Second))
-		}
-		if changes() != 1 {
-			w.t.Errorf("%d elections", changes())
+			moved := w.leader(w.machines...) != paused
+			if moved != (i == 0) {
+				w.t.Errorf("pause %d: the leader has moved: %v", i+1, moved)
+			}
 		}
 	})
 }
