@@ -26,9 +26,6 @@ import (
 // backfillBatch is how many keys are looked up in the backend at a time.
 const backfillBatch = 2048
 
-// Limiter limits the bytes per second of all background transfers to a controller.
-type Limiter = budget.Limiter
-
 // Backfiller refills a backend that started empty, dropped values, or was replaced. It copies all missing values from
 // peers, before clients read them, and before the backend of a peer is replaced, too.
 type Backfiller struct {
@@ -36,7 +33,7 @@ type Backfiller struct {
 	replica *replica.Replica
 	missing *values.Missing // of the replica
 	peers   func() []cluster.Member
-	rate    *Limiter
+	rate    *budget.Limiter
 	log     *zap.Logger
 	served  atomic.Uint64 // bytes of the keys and values that the backfills of peers have requested
 
@@ -65,7 +62,7 @@ type BackfillStatus struct {
 
 // NewBackfiller returns a Backfiller that serves the requests of peers at once; [Backfiller.Run] backfills the
 // local backend. rate limits the transfers.
-func NewBackfiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate *Limiter, log *zap.Logger) *Backfiller {
+func NewBackfiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate *budget.Limiter, log *zap.Logger) *Backfiller {
 	f := &Backfiller{cluster: c, replica: r, missing: r.Missing, peers: peers, rate: rate, log: log, takeOvers: make(map[uint64]*takeOver)}
 	c.HandleCall(wire.CallProgress, f.serveProgress)
 	c.HandleStream(wire.StreamKeys, f.serveKeys)

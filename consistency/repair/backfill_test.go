@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
@@ -162,7 +162,7 @@ func TestTransfersShareTheRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		src := bytes.Repeat([]byte("0123456789"), 10_000)
-		var l repair.Limiter
+		var l budget.Limiter
 		l.SetRate(100_000)
 		began := time.Now()
 		var reading sync.WaitGroup

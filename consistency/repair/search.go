@@ -9,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/replica/values"
 )
 
@@ -35,7 +36,7 @@ const (
 type query struct {
 	scope   scope
 	sources []cluster.Member // they are asked in this order
-	rate    *Limiter         // may be nil
+	rate    *budget.Limiter  // may be nil
 	keys    []attune.Key     // for the scope named
 	stream  byte             // for the scope everything, and if refills: see [Arrival.Stream]
 	refills bool             // the scope recorded may take that stream

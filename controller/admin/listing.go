@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/wire"
 )
 
@@ -34,15 +35,15 @@ var errMoved = errors.New(errElsewhere)
 
 // local returns the replica of a shard that clients use here, or nil. Shard 0 is the only shard of an unsharded
 // cluster.
-func (a *Server) local(shard int) *Shard {
+func (a *Server) local(number int) *shard.Shard {
 	all, s := a.c.Shards(), a.c.Sharding()
 	switch {
-	case s == nil && shard == 0 && all != nil:
+	case s == nil && number == 0 && all != nil:
 		return all[0]
 	case s == nil:
 		return nil
 	}
-	return s.Local(shard)
+	return s.Local(number)
 }
 
 // serveListing writes the listing that request describes to w. It handles wire.StreamShards.
@@ -122,7 +123,7 @@ func (a *Server) eachShard(ctx context.Context, s Sharding, what string, read fu
 
 // hidden reports whether clients cannot reach an item of a replica: it is internal, or a copy made by
 // a migration.
-func (a *Server) hidden(sh *Shard, key []byte) bool {
+func (a *Server) hidden(sh *shard.Shard, key []byte) bool {
 	return a.o.Internal(key) || (sh.Number > 0 && a.c.Sharding().Number(key) != sh.Number)
 }
 
@@ -159,7 +160,7 @@ func (a *Server) Scan(ctx context.Context, fn func(key []byte, it attune.Item) b
 }
 
 // scanShard calls fn for the live items of a local replica that clients can reach, until fn returns false.
-func (a *Server) scanShard(ctx context.Context, sh *Shard, fn func(key []byte, it attune.Item) bool) error {
+func (a *Server) scanShard(ctx context.Context, sh *shard.Shard, fn func(key []byte, it attune.Item) bool) error {
 	now := sh.Engine.Now()
 	return sh.Replica.Scan(ctx, func(key []byte, it attune.Item) bool {
 		return !it.Live(now) || a.hidden(sh, key) || fn(key, it)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/snapshot"
 	"github.com/attunekv/attune/replica/transfer"
@@ -102,7 +103,7 @@ func (a *Server) saveShards(ctx context.Context, w io.Writer) error {
 // saveShard writes a snapshot of a replica to the writer that begin returns. It calls begin once the point in time of
 // the snapshot is fixed. A later error is also written into the snapshot, because the HTTP status has already been
 // sent.
-func (a *Server) saveShard(ctx context.Context, sh *Shard, begin func() io.Writer) error {
+func (a *Server) saveShard(ctx context.Context, sh *shard.Shard, begin func() io.Writer) error {
 	if err := consistency.Barrier(ctx, sh.Engine, attune.Session{}, a.c.Settings().OpTimeout); err != nil {
 		return err
 	}

@@ -27,19 +27,16 @@ const (
 // see keys get the events.
 var privateFields = []string{"form", "query"}
 
-// Event is a line of the log, or several that are alike.
-type Event = status.Event
-
 // Events holds the newest log lines of level info and above, even if the logger does not write them. The web page
 // shows the events of all controllers. A line that is repeated, or logged for one shard after another, counts as
 // one event, so that it does not displace the earlier events that explain it. The zero value is empty.
 type Events struct {
-	mu  sync.Mutex // guards all
-	all []Event    // oldest first
+	mu  sync.Mutex     // guards all
+	all []status.Event // oldest first
 }
 
 // add adds the event of one line.
-func (e *Events) add(ev Event) {
+func (e *Events) add(ev status.Event) {
 	if len(ev.Text) > maxEventText {
 		ev.Text = strings.ToValidUTF8(ev.Text[:maxEventText], "") + "..."
 	}
@@ -57,7 +54,7 @@ func (e *Events) add(ev Event) {
 }
 
 // continuedLocked returns the index of the event that the line ev continues, or -1.
-func (e *Events) continuedLocked(ev *Event) int {
+func (e *Events) continuedLocked(ev *status.Event) int {
 	for i := len(e.all) - 1; i >= 0; i-- {
 		old := &e.all[i]
 		repeats := i == len(e.all)-1 && old.Text == ev.Text
@@ -71,7 +68,7 @@ func (e *Events) continuedLocked(ev *Event) int {
 }
 
 // absorb makes ev count the lines of an older event, too. It does not change the slice old.Shards, which List has shared.
-func absorb(ev, old *Event) {
+func absorb(ev, old *status.Event) {
 	ev.Times += old.Times
 	ev.Since = old.Since
 	if ev.Since.IsZero() {
@@ -84,10 +81,10 @@ func absorb(ev, old *Event) {
 }
 
 // List returns the events, newest first.
-func (e *Events) List() []Event {
+func (e *Events) List() []status.Event {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	all := append([]Event{}, e.all...)
+	all := append([]status.Event{}, e.all...)
 	slices.Reverse(all)
 	return all
 }
@@ -122,7 +119,7 @@ func (c eventCore) Check(line zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.
 
 // Write adds an event with the fields after the message.
 func (c eventCore) Write(line zapcore.Entry, fields []zapcore.Field) error {
-	ev := Event{Time: line.Time, Level: line.Level.String(), Text: line.Message, Message: line.Message}
+	ev := status.Event{Time: line.Time, Level: line.Level.String(), Text: line.Message, Message: line.Message}
 	for _, fs := range [][]zapcore.Field{c.with, fields} {
 		for _, f := range fs {
 			if slices.Contains(privateFields, f.Key) {

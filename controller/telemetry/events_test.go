@@ -12,6 +12,8 @@ import (
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/attunekv/attune/internal/status"
 )
 
 func TestEventsAreTheNewestLines(t *testing.T) {
@@ -78,7 +80,7 @@ func TestLinesAboutShardsAreOneEvent(t *testing.T) {
 		if len(all) != 3 || all[2].Text != "a controller stopped responding" {
 			t.Fatalf("%+v", all)
 		}
-		for i, want := range []Event{{Text: "copying a shard; shard 64; to n4", Times: 64}, {Text: "raft state changed; shard 1; term 3", Times: 256}} {
+		for i, want := range []status.Event{{Text: "copying a shard; shard 64; to n4", Times: 64}, {Text: "raft state changed; shard 1; term 3", Times: 256}} {
 			if got := all[i]; got.Text != want.Text || got.Times != want.Times || !got.Since.Equal(began) || !slices.Equal(got.Shards, shards) {
 				t.Errorf("%+v, want %+v for all shards", got, want)
 			}

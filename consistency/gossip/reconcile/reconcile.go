@@ -42,7 +42,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/budget"
 )
 
 const (
@@ -79,7 +79,7 @@ type Reconciler struct {
 	net    wire.Network
 	secret sketch.Secret
 	random uint64
-	rate   *repair.Limiter // limits the rate of a Sync; nil means no limit
+	rate   *budget.Limiter // limits the rate of a Sync; nil means no limit
 
 	pull *pull // nil if none is under way
 
@@ -137,7 +137,7 @@ type difference struct {
 }
 
 // New returns a Reconciler of st. rate limits a Sync, and may be nil.
-func New(st *state.State, table *peers.Table, net wire.Network, rate *repair.Limiter) *Reconciler {
+func New(st *state.State, table *peers.Table, net wire.Network, rate *budget.Limiter) *Reconciler {
 	return &Reconciler{
 		state: st, peers: table, net: net, rate: rate, secret: st.Secret(), random: st.ID,
 		lags: make(map[uint64]lag), unequal: make(map[uint64]difference), serving: make(map[uint64]*served),

@@ -9,13 +9,12 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tools/history"
 	"github.com/attunekv/attune/replica/policy"
 )
 
 // smallCache has room for about 1,800 items of fillerValue.
-func smallCache(eviction config.Eviction) func(*controller.Config) {
+func smallCache(eviction policy.Eviction) func(*controller.Config) {
 	return func(c *controller.Config) { c.MemoryLimit, c.Eviction = 8<<20, eviction }
 }
 

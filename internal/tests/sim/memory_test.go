@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tools/history"
 	"github.com/attunekv/attune/replica/policy"
@@ -20,7 +19,7 @@ import (
 const sharedLimit = 16 << 20
 
 // sharedCache has room for about 950 items of largeFiller.
-func sharedCache(eviction config.Eviction) func(*controller.Config) {
+func sharedCache(eviction policy.Eviction) func(*controller.Config) {
 	return func(c *controller.Config) { c.MemoryLimit, c.MaxItemSize, c.Eviction = sharedLimit, 64<<10, eviction }
 }
 
