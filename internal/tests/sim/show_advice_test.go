@@ -34,14 +34,19 @@ func (w *world) requireWarned(text string, want ...string) (whole string) {
 	return whole
 }
 
-// moveAway delays all that some machines send or receive, and waits until that is measured.
+// moveAway delays all that some machines send or receive, and waits until that is measured. The delay grows in steps, as a
+// large one that comes at once is a silence, for which a leader is replaced.
 func (w *world) moveAway(delay time.Duration, far ...*machine) {
-	w.net.SetDistance(func(from, to netip.Addr) time.Duration {
-		if slices.ContainsFunc(far, func(m *machine) bool { return m.ip == from || m.ip == to }) {
-			return delay
-		}
-		return 0
-	})
+	const steps, step = 4, 150 * time.Millisecond
+	for i := range time.Duration(steps) {
+		w.net.SetDistance(func(from, to netip.Addr) time.Duration {
+			if slices.ContainsFunc(far, func(m *machine) bool { return m.ip == from || m.ip == to }) {
+				return delay * (i + 1) / steps
+			}
+			return 0
+		})
+		time.Sleep(step)
+	}
 	time.Sleep(10 * time.Second)
 }
 
@@ -54,13 +59,16 @@ func TestSimFarLeaderIsNamed(t *testing.T) {
 		w.moveAway(40*time.Millisecond, w.machines...)
 		w.requireWarned(far)
 
-		// Its peers cannot take over, as they have just had slow links themselves.
-		for _, m := range w.except(leader) {
-			w.moveAway(40*time.Millisecond, m)
+		// The leader stays for as long as both peers have lately had slow links themselves.
+		strand := func(delay time.Duration) {
+			for _, m := range w.except(leader) {
+				w.moveAway(40*time.Millisecond, m)
+			}
+			w.moveAway(delay, leader)
 		}
-		w.moveAway(150*time.Millisecond, leader) // beyond the timeout of a probe of membership gossip
+		strand(150 * time.Millisecond) // beyond the timeout of a probe of membership gossip
 		w.requireWarned(far, leader.name)
-		w.moveAway(40*time.Millisecond, leader)
+		strand(40 * time.Millisecond)
 		_, to, _ := strings.Cut(w.requireWarned(far, leader.name), "attune leader transfer --to ")
 		w.requireText(leader, "/metrics", "\nattune_quorum_round_trip_seconds 0.08")
 		w.requireText(leader, "/metrics", fmt.Sprintf("\nattune_peer_round_trip_seconds{member=%q} 0.08", to))
