@@ -5,13 +5,12 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-
-	"github.com/attunekv/attune/consistency/ordered/machine"
 )
 
 const (
-	// offsetTolerance is how many milliseconds the stored offset may be wrong before it is written again.
-	offsetTolerance = machine.ClockGrain
+	// offsetTolerance is how many milliseconds the stored offset may be wrong before it is written again. After a restart of
+	// all members, the ages of values are wrong by that much, and a proxy needs them to remove old values.
+	offsetTolerance = 10
 	// offsetRetry is the delay after a failed write of the offset.
 	offsetRetry = 10 * time.Second
 )
