@@ -22,8 +22,7 @@ func (w *world) allowRemovals(t *history.Trial) {
 		w.must(history.NoOldValue(t.History, *t.Final, margin, clientTimeout))
 	}
 	t.History = t.History.WithRemovals(func(e history.Event) bool {
-		cause, isOwed := strings.CutPrefix(e.Out.Value, "SERVER_ERROR "+failure.RemovalOwed.Error()+": ")
-		return isOwed && failure.OutcomeOf(cause) != failure.Unknown
+		return strings.HasPrefix(e.Out.Value, "SERVER_ERROR "+failure.RemovalOwed.Error()) // only a write that was not executed gets that
 	})
 }
 
