@@ -55,3 +55,43 @@ func TestSimDisksThatAreSlowInTurnMoveFewLeaders(t *testing.T) {
 		}
 	})
 }
+
+// Shared storage can make all disks slow for a moment.
+func TestSimLeaderWhoseWritesFailYieldsToAPeerThatWasSlow(t *testing.T) {
+	leaderLayouts(t, nil, func(w *world) {
+		leader := w.mostNeeded()
+		for _, m := range w.machines {
+			m.disk.delay.Store(int64(300 * time.Millisecond))
+		}
+		w.addFor(4*time.Second, w.machines...)
+		for _, m := range w.except(leader) {
+			m.disk.delay.Store(0)
+		}
+		leader.disk.delay.Store(int64(700 * time.Millisecond))
+		w.addFor(20*time.Second, w.except(leader)...) // a disk counts as slow for 10 s more
+		if failed := w.addFor(10*time.Second, w.except(leader)...); failed > 0 {
+			w.t.Errorf("%d adds have failed", failed)
+		}
+		leader.disk.delay.Store(0)
+	})
+}
+
+func TestSimShortPauseWithSlowSyncsFailsNoWrite(t *testing.T) {
+	simulate(t, shape{level: linearizable, controllers: 3, durable: true}, func(w *world) {
+		leader := w.mostNeeded()
+		for _, m := range w.machines {
+			m.disk.delay.Store(int64(100 * time.Millisecond))
+		}
+		var failed int64
+		var adding sync.WaitGroup
+		adding.Go(func() { failed = w.addFor(12*time.Second, w.except(leader)...) })
+		time.Sleep(8 * time.Second)
+		w.freeze(leader)
+		time.Sleep(350 * time.Millisecond)
+		w.heal()
+		adding.Wait()
+		if failed > 0 {
+			w.t.Errorf("%d adds have failed", failed)
+		}
+	})
+}
