@@ -17,7 +17,7 @@ const strongMiss = "mg absent v Pread=linearizable\r\n"
 // forget is attune leave for a dead member. The response or the refusal must contain want.
 func (w *world) forget(at *machine, name, want string) {
 	w.t.Helper()
-	response, err := w.command(at, "/forget", "name", name)
+	response, err := w.command(at, "/forget", "name", name, "lost", "yes")
 	compact := strings.Join(strings.Fields(response), "")
 	if got := fmt.Sprint(compact, err); !strings.Contains(got, want) {
 		w.t.Errorf("forgetting %s gives %q, want %q", name, got, want)
