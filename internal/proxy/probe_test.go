@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -55,7 +56,12 @@ func TestPortChoosesANearController(t *testing.T) {
 }
 
 func TestPortLeavesASlowLinkOnce(t *testing.T) {
-	play(t, nil, func(s *stage) {
+	simnet.Test(t, func(t *testing.T) {
+		// The usual jitter of the network is as large as a margin, so it would decide on which side of one a distance is.
+		simnet.Of(t).SetQuality(time.Nanosecond, 0)
+		simnet.Of(t).SetDistance(func(_, _ netip.Addr) time.Duration { return simnet.LocalDelay })
+		s := &stage{t: t, a: startFake(t, 1), b: startFake(t, 2)}
+		s.start(nil, s.b.addr(), s.a.addr())
 		slowFor := func(distance, period time.Duration, want *fake, wantMoves uint64) {
 			t.Helper()
 			s.a.change(func() { s.a.distance = distance })
