@@ -3,7 +3,7 @@
 #   docker build -t attune --build-arg VERSION=$(git describe --tags --always) .
 #
 # For Kubernetes add --build-arg OPERATOR=yes, which takes some minutes more.
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

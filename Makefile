@@ -37,7 +37,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 AT_ONCE ?= 3
 BINARY ?= bin/attune
 OPERATOR_BINARY ?= bin/attune-operator
-NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
+NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.1
 VERIFY ?= --faults all --time 30s
 
 TAG := $(shell scripts/tags.sh)
@@ -45,7 +45,7 @@ TAG := $(shell scripts/tags.sh)
 # This one is also that of startup.sh.
 FLAGS = -trimpath -buildvcs=false -gcflags=all=-dwarf=false $(TAG:%=-tags=%)
 STATIC = CGO_ENABLED=0 GOFLAGS='$(FLAGS)'
-# The runtime on which simulations of whole clusters repeat, and the race detector does not crash: see docs/design/simulation.md.
+# The runtime on which simulations of whole clusters repeat: see docs/design/simulation.md.
 OVERLAY_FILE = $(CURDIR)/bin/overlay/overlay.json
 OVERLAY = "-overlay=$(OVERLAY_FILE)"
 REPEATABLE = CGO_ENABLED=0 GOFLAGS='$(FLAGS) $(OVERLAY)'

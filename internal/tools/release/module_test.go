@@ -46,7 +46,7 @@ func TestModule(t *testing.T) {
 	}
 
 	program := "package main\n\nimport \"" + module + "/client\"\n\nfunc main() { _ = client.New(\"127.0.0.1:8000\") }\n"
-	for name, text := range map[string]string{"go.mod": "module example.com/other\n\ngo 1.26.0\n", "main.go": program} {
+	for name, text := range map[string]string{"go.mod": "module example.com/other\n\ngo 1.27.0\n", "main.go": program} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}

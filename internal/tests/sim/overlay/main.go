@@ -1,7 +1,6 @@
 // Command overlay writes a changed copy of a few files of the Go runtime, with which a run of the simulation repeats
 // exactly, and can pause a controller. These changes act only in a process that starts with GODEBUG=replay=1, or 2 to collect
-// garbage more often. Further changes, which always act, keep the race detector of Go 1.26 from crashing in a bubble
-// of testing/synctest, and select its fastest build.
+// garbage more often. Further changes, which always act, select the fastest build of the race detector.
 //
 //	go run ./internal/tests/sim/overlay DIR
 //	go test -overlay DIR/overlay.json ./internal/tests/sim
@@ -42,7 +41,7 @@ func write(dir string) error {
 	}
 	copies, err := changeRuntime(dir)
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "overlay: simulations will not repeat exactly, and the race detector of Go 1.26 may crash:", err)
+		fmt.Fprintln(os.Stderr, "overlay: simulations will not repeat exactly:", err)
 	}
 	list, err := json.Marshal(map[string]any{"Replace": copies})
 	if err != nil {
@@ -62,12 +61,8 @@ func changeRuntime(dir string) (map[string]string, error) {
 		return nil, errors.New("the go command allows no overlay for a toolchain that it has downloaded; install that Go")
 	}
 	runtimeDir := filepath.Join(root, "src", "runtime")
-	forRace, err := raceChanges(runtimeDir)
-	if err != nil {
-		return nil, err
-	}
 	copies := make(map[string]string)
-	for _, c := range slices.Concat(changes, forRace, vectorChanges(runtimeDir)) {
+	for _, c := range slices.Concat(changes, vectorChanges(runtimeDir)) {
 		original := filepath.Join(runtimeDir, c.file)
 		source := cmp.Or(copies[original], original)
 		// Not .go, or the go command would take the directory for a package.
