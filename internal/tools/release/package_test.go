@@ -220,6 +220,7 @@ func install(t *testing.T, deb, files string) {
 	run("echo s3cret | {\n" + blockOf(t, "docs/security.md", "adds a user") + "}")
 	want(`echo s3cret >/shop.password
 		until attune set shop:k v --user shop --password-file /shop.password 2>/dev/null || [ $((i+=1)) = 60 ]; do sleep 1; done`, "STORED")
+	checkApplicationProxy(t, alone, run, want)
 	run("attune certs n1\n" + blockOf(t, "docs/security.md", "here on n1:") + blockOf(t, "docs/security.md", "Tokens control access:"))
 	run("setpriv --reuid attune --regid attune --clear-groups attune serve --check --tls-dir /etc/attune/certs --admin-token-file /etc/attune/certs/token")
 	run("systemctl disable --now attune; cat /shipped >/etc/attune/config.ini; rm -r /etc/attune/certs /var/lib/attune/*")
@@ -253,7 +254,27 @@ func install(t *testing.T, deb, files string) {
 	want("ls /usr/bin/attune /etc/attune/config.ini /var/lib/attune 2>/dev/null || :", "/etc/attune/config.ini\n\n/var/lib/attune:\nn0\nn1\nn2")
 	want("systemctl list-units --all --no-legend 'attune*'", "")
 	run("dpkg -P attune")
-	want("ls /etc/attune /var/lib/attune /var/log/attune 2>/dev/null || :; getent passwd attune || :", "/etc/attune:\nn0.ini\nn1.ini\nn2.ini")
+	want("ls /etc/attune /var/lib/attune /var/log/attune 2>/dev/null || :; getent passwd attune || :", "/etc/attune:\nn0.ini\nn1.ini\nn2.ini\nproxy-shop.ini")
+}
+
+// checkApplicationProxy follows docs/add-application.md for a new application, in a cluster whose addresses the replacer gives.
+func checkApplicationProxy(t *testing.T, addresses *strings.Replacer, run func(command string) string, want func(command, out string)) {
+	step := func(mark string) string {
+		block := addresses.Replace(blockOf(t, "docs/add-application.md", "<!-- "+mark+" -->"))
+		return regexp.MustCompile(`warm-from = .*\n|, tls:10\.[\d.:]+`).ReplaceAllString(block, "")
+	}
+	run("useradd --user-group shop; useradd --user-group wiki; cat >>/etc/attune/config.ini <<END\n" + step("its namespace") + "END")
+	run("sed -i /^shop:/d /etc/attune/certs/users; rm /shop.password\n" + step("its user"))
+	run("systemctl restart attune; until attune ready || [ $((i+=1)) = 120 ]; do sleep 1; done")
+	run("install certs/ca.crt .; cat >/etc/attune/proxy-shop.ini <<END\n" + step("its proxy's settings") + "END\n" + step("its proxy"))
+
+	const get = " attune get greeting -s unix:/run/attune-proxy-shop.sock"
+	as := func(user string) string { return "setpriv --reuid " + user + " --regid " + user + " --init-groups" }
+	want(as("shop")+get+"; attune get shop:greeting", "hello\nhello")
+	want(as("wiki")+get+" 2>&1 | sed -n 's/.*\\(permission denied\\).*/\\1/p'", "permission denied")
+	want(as("shop")+" cat /etc/attune/certs/password /etc/attune/certs/shop.password 2>/dev/null || :", "")
+	want("systemctl reload 'attune-proxy@*.service'; "+as("shop")+get, "hello")
+	want("systemctl kill -s KILL attune-proxy@shop; "+as("shop")+get, "hello")
 }
 
 // TestVersions checks that package versions sort in the order of the commits.
