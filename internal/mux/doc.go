@@ -1,0 +1,25 @@
+// Package mux carries many streams between two processes over one trunk. A stream is a [net.Conn]. What the streams write at
+// about the same time leaves in one system call, and arrives in one.
+//
+//	handshake.go  how connections become a trunk
+//	trunk.go      the streams of a trunk, and its end
+//	lane.go       one connection of a trunk: its queue, its sender and its receiver
+//	frame.go      the format of frames
+//	stream.go     reads, writes and flow control; input.go: unread bytes; deadline.go: timeouts
+//	socket*.go    the socket beneath a lane
+//
+// A trunk begins with the stream 0, and ends with its last stream. Only the side that has dialed opens further ones.
+//
+// # Lanes
+//
+// A trunk has a main connection, and can be joined by a second one for large writes. These are its lanes. TCP delivers in order,
+// so on one connection small writes would wait for large ones, and for each of their lost packets. A stream changes its lane only
+// when the other side has read all that it has sent, so its bytes stay in order. With requests and responses, that is so at
+// each turn. If either lane breaks, so does the trunk.
+//
+// # Flow control
+//
+// A stream may have a window of bytes outstanding. The other side gives credit for those that it has read. So the lanes are always
+// read, and a stream whose reader stalls delays no other. Unread input beyond the small window counts against a [Memory]. While that
+// is used up, the other side is told to keep all streams to the small window.
+package mux

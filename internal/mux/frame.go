@@ -1,0 +1,55 @@
+package mux
+
+import (
+	"encoding/binary"
+	"errors"
+)
+
+// A frame is a header and data. The numbers are big endian:
+//
+//	stream u32 | credit u32 | size u16 | flags u16 | size bytes of data
+
+const (
+	headerSize = 12
+	// maxData limits the data of a frame, in bytes.
+	maxData = 32 << 10
+)
+
+// flags are those of a frame. Unknown ones are ignored.
+type flags uint16
+
+const (
+	opens       flags = 1 << iota // it is the first frame of its stream
+	ends                          // it is the last one, and its sender reads no further
+	lacksMemory                   // its sender asks for small windows; this counts only on the main lane
+)
+
+var errFrame = errors.New("an invalid frame has arrived")
+
+type header struct {
+	stream uint32
+	credit uint32 // how many further bytes of the stream the sender has read
+	size   uint16
+	flags  flags
+}
+
+func (h header) has(f flags) bool { return h.flags&f != 0 }
+
+func (h header) appendTo(b []byte) []byte {
+	b = binary.BigEndian.AppendUint32(b, h.stream)
+	b = binary.BigEndian.AppendUint32(b, h.credit)
+	b = binary.BigEndian.AppendUint16(b, h.size)
+	return binary.BigEndian.AppendUint16(b, uint16(h.flags))
+}
+
+// parseHeader parses the first headerSize bytes of b.
+func parseHeader(b []byte) (header, error) {
+	h := header{
+		stream: binary.BigEndian.Uint32(b), credit: binary.BigEndian.Uint32(b[4:]),
+		size: binary.BigEndian.Uint16(b[8:]), flags: flags(binary.BigEndian.Uint16(b[10:])),
+	}
+	if h.size > maxData {
+		return h, errFrame
+	}
+	return h, nil
+}
