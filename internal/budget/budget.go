@@ -18,7 +18,7 @@ type Budget struct {
 	Commands Account
 	// Uploads counts large values, from their first byte until they are written.
 	Uploads Account
-	// Replies counts long batches, their results, and replies that clients have not read.
+	// Replies counts long batches, their results, replies that clients have not read, and input that waits in trunks.
 	Replies Account
 	// Log counts the Raft logs, their receipts, and the gossip rings in memory. Each of its users has a [Claim].
 	Log Account
