@@ -7,9 +7,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -158,12 +159,8 @@ func TestEachWriteIsExecutedAtMostOnceAndInOrder(t *testing.T) {
 }
 
 func (s *stage) tryScript(m *modelCluster, shardOf [3]int, script []fate) {
-	time.Sleep(numberingPause)
-	for _, d := range []*defeats{&s.proxy.ports[0].defeats, &s.proxy.ports[0].numberedDefeats} {
-		d.mu.Lock()
-		clear(d.all)
-		d.mu.Unlock()
-	}
+	synctest.Wait() // for the end of the last session
+	s.proxy.ports[0].history = retry.History{}
 	m.mu.Lock()
 	m.script, m.shardOf = script, shardOf
 	m.shards = [2]modelShard{{receipts: make(map[int]bool)}, {receipts: make(map[int]bool)}}
