@@ -6,31 +6,14 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/group"
 )
 
-// quickWrite is the longest write of the log with which an election is worth a mere suspicion. An election takes several writes
-// in a row. With slower ones it fails commands that would have outlasted a short pause of the leader.
+// quickWrite is the longest typical write of the log with which an election is worth a mere suspicion. An election takes several
+// writes in a row. With slower ones it fails commands that would have outlasted a short pause of the leader.
 const quickWrite = 75 * time.Millisecond
-
-// writeTimer measures the last write of the log. Only the loop uses it.
-type writeTimer struct {
-	began time.Time
-	took  time.Duration
-}
-
-// note is called before and after each write.
-func (t *writeTimer) note(writing bool) {
-	if writing {
-		t.began = time.Now()
-	} else {
-		t.took = time.Since(t.began)
-	}
-}
 
 // PeerSilent is [group.Core.PeerSilent]. A wrong report can cost an election, and nothing else. A member with a slow log ignores
 // the report, and waits for the election timeout. PeerSilent does not block.
 func (e *Engine) PeerSilent(id uint64) {
-	e.loop.post(func(c *group.Core) {
-		if e.lastWrite.took <= quickWrite {
-			c.PeerSilent(id)
-		}
-	})
+	if e.o.Disk.TypicalWrite() <= quickWrite {
+		e.loop.post(func(c *group.Core) { c.PeerSilent(id) })
+	}
 }

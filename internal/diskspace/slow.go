@@ -3,6 +3,7 @@ package diskspace
 import (
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"time"
 )
@@ -18,6 +19,8 @@ const (
 	recoverAfter = 10 * time.Second
 	// idleAfter is the time without an append after which a slow disk is probed.
 	idleAfter = 2 * time.Second
+	// typicalOf is the number of recent writes whose median is typical.
+	typicalOf = 5
 )
 
 // speed judges a disk by the share of the time that slow writes take.
@@ -28,6 +31,8 @@ type speed struct {
 	last     time.Time     // when the last write ended
 	lastSlow time.Time     // when the last slow one did
 	why      error         // nil while the disk is fast
+
+	recent [typicalOf]time.Duration // how long the last writes took, newest first
 }
 
 // Measure records that a write to dir for which clients wait has just ended.
@@ -40,6 +45,8 @@ func (w *Watch) Measure(dir string, began time.Time) {
 	defer s.mu.Unlock()
 	limit, sinceLast := w.SlowAfter(), time.Since(s.last)
 	s.last = began.Add(took)
+	copy(s.recent[1:], s.recent[:])
+	s.recent[0] = took
 	switch {
 	case took <= limit:
 		s.excess = max(s.excess-min(sinceLast, limit)/fastParts, 0) // a long idle time says nothing about the disk
@@ -67,6 +74,23 @@ func (w *Watch) Slow() error {
 	w.speed.mu.Lock()
 	defer w.speed.mu.Unlock()
 	return w.speed.why
+}
+
+// TypicalWrite returns the median duration of the last few writes for which clients wait, or 0 before there are enough.
+func (w *Watch) TypicalWrite() time.Duration {
+	if w == nil {
+		return 0
+	}
+	w.speed.mu.Lock()
+	recent := w.speed.recent
+	w.speed.mu.Unlock()
+	slices.Sort(recent[:])
+	return recent[typicalOf/2]
+}
+
+// TooSlow reports whether a typical write exceeds SlowAfter by a third. Unlike Slow, it ends with the first few fast writes.
+func (w *Watch) TooSlow() bool {
+	return w != nil && w.SlowAfter != nil && w.TypicalWrite() > w.SlowAfter()*4/3
 }
 
 // probeSpeed measures a slow disk to which nothing is written, so that its recovery is noticed. probe keeps changing the

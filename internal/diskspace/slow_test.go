@@ -36,3 +36,19 @@ func TestSlowByTheShareOfTime(t *testing.T) {
 		})
 	}
 }
+
+func TestTypicalWriteIgnoresOutliers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &Watch{SlowAfter: func() time.Duration { return time.Second }}
+		for i, c := range []struct{ took, typical time.Duration }{
+			{9, 0}, {9, 0}, {9, 9}, {1, 9}, {1, 9}, {1, 1}, {500, 1}, {500, 1}, {500, 500},
+		} {
+			began := time.Now()
+			time.Sleep(c.took)
+			w.Measure("dir", began)
+			if got := w.TypicalWrite(); got != c.typical {
+				t.Errorf("after write %d: %v, want %v", i, got, c.typical)
+			}
+		}
+	})
+}
