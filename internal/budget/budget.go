@@ -18,7 +18,7 @@ type Budget struct {
 	Commands Account
 	// Uploads counts large values, from their first byte until they are written.
 	Uploads Account
-	// Replies counts long batches, their results, replies that clients have not read, and input that waits in trunks.
+	// Replies counts long batches, their results, replies that clients have not read, input that waits in trunks, and Loans.
 	Replies Account
 	// Log counts the Raft logs, their receipts, and the gossip rings in memory. Each of its users has a [Claim].
 	Log Account
@@ -38,6 +38,8 @@ type Budget struct {
 	// below its limit, a shard may have more such writes than its share of Log allows. Log counts the same memory, so
 	// Each omits Windows.
 	Windows Account
+	// Loans counts the part of Replies that the ledgers of loans to proxies take, so Each omits it, too.
+	Loans Account
 
 	// Spill takes the data of transfers and listings that does not fit in memory.
 	Spill spill.File
@@ -90,6 +92,7 @@ func (b *Budget) Resize(memoryLimit int64) {
 	b.Commands.SetLimit(unit / 8) // commands in progress take several times as much again, in frames and sub-batches
 	b.Uploads.SetLimit(writes / 4)
 	b.Replies.SetLimit(unit / 4)
+	b.Loans.SetLimit(b.Replies.Limit() / 2)
 	b.Log.SetLimit(writes / 4 * 3)
 	b.Windows.SetLimit(b.Log.Limit() / 4)
 	b.Peers.SetLimit(basePeers + writes/2)
@@ -109,6 +112,21 @@ func (b *Budget) Copies() int64 { return b.unit.Load() }
 
 // Tombstones returns how many bytes the tombstones of all shards may take besides the memory limit.
 func (b *Budget) Tombstones() int64 { return b.unit.Load() / 4 }
+
+// TakeForLoans counts bytes in Loans if they fit, and reports whether they did.
+func (b *Budget) TakeForLoans(bytes int64) bool {
+	fits := b.Loans.Take(bytes)
+	if fits {
+		b.Replies.Add(bytes)
+	}
+	return fits
+}
+
+// ReleaseLoans undoes TakeForLoans.
+func (b *Budget) ReleaseLoans(bytes int64) {
+	b.Loans.Add(-bytes)
+	b.Replies.Add(-bytes)
+}
 
 // Each calls fn with each account and its name.
 func (b *Budget) Each(fn func(name string, a *Account)) {

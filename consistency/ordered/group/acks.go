@@ -85,7 +85,13 @@ func (t *ackTable) of(id uint64) *acks {
 	return t.followers[i]
 }
 
-func (t *ackTable) logged(id uint64) uint64 { return t.of(id).logged }
+func (t *ackTable) logged(id uint64) uint64 {
+	i := slices.IndexFunc(t.followers, func(a *acks) bool { return a.id == id })
+	if i < 0 {
+		return 0
+	}
+	return t.followers[i].logged
+}
 
 // remove drops a former member.
 func (t *ackTable) remove(id uint64) {

@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/attunekv/attune/internal/loan"
 )
 
 // promise is a read lease as a grantor sees it. Until it ends, the grantor helps no candidate of a later term to win, not
@@ -17,10 +19,6 @@ type promise struct {
 	until  time.Duration // by the Core's clock; if that stands still, the promise only lasts longer
 }
 
-// withMargin returns how long a lease binds its grantor, whose clock may be a fifth faster than the holder's. chrony
-// slews a clock by up to a twelfth, so two machines that it corrects in opposite directions differ by 18 %.
-func withMargin(length time.Duration) time.Duration { return length + length/leaseMargin }
-
 // promises are the promises that bind a member.
 type promises []promise
 
@@ -32,7 +30,7 @@ func (all *promises) give(holder uint64, m leaseMessage, now time.Duration, last
 		*all = append(*all, promise{holder: holder, term: m.term, nonce: m.nonce, since: last})
 	}
 	p := &(*all)[i]
-	if until := now + withMargin(m.length); p.length == 0 || until > p.until {
+	if until := now + loan.WithMargin(m.length); p.length == 0 || until > p.until {
 		p.length, p.until = m.length, until
 	}
 	return p.since
