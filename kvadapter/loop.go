@@ -2,5 +2,5 @@ package kvadapter
 
 import "github.com/attunekv/attune/kvadapter/internal/memcached"
 
-// Receiver takes the outcome of [LoopReader.Get], on the goroutine of the loop. [memcached.Receiver] has the methods.
+// Receiver takes the outcome of [LoopReader.Get]. [memcached.Receiver] has the methods.
 type Receiver = memcached.Receiver

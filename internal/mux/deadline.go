@@ -2,7 +2,7 @@ package mux
 
 import "time"
 
-// deadline is that of a stream's reads, or of its writes.
+// deadline ends a wait of a stream.
 type deadline struct {
 	at     time.Time
 	timer  *time.Timer
@@ -28,11 +28,13 @@ func (s *Stream) set(at time.Time, deadlines ...*deadline) error {
 }
 
 func (s *Stream) setLocked(d *deadline, at time.Time) {
+	if at.IsZero() && d.at.IsZero() {
+		return
+	}
 	d.at, d.passed = at, false
 	switch {
-	case at.IsZero() && d.timer != nil:
-		d.timer.Stop()
 	case at.IsZero():
+		d.timer.Stop()
 	case d.timer != nil:
 		d.timer.Reset(time.Until(at))
 	default:

@@ -19,7 +19,7 @@ const (
 )
 
 // handshakeTimeout is how long an [Acceptor] waits for the role and the key.
-const handshakeTimeout = 10 * time.Second
+const handshakeTimeout = 3 * time.Second
 
 // key identifies a trunk. It is a secret, as a connection that joins a trunk can use its streams.
 type key [16]byte

@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
-// Receiver takes the outcome of [LoopReader.Get]. Exactly one of its methods is called, on the goroutine of the loop,
+// Receiver takes the outcome of [LoopReader.Get]. Exactly one of its methods is called, by a method of that reader,
 // with the number that was passed to Get. It must neither block nor call the LoopReader.
 type Receiver interface {
 	// Receive takes what Get of the backend would return. It may keep the Value.

@@ -1,0 +1,82 @@
+package controller
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	attuneproxy "github.com/attunekv/attune/internal/proxy"
+	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/internal/tlsfiles"
+)
+
+func TestTrunkCarriesValuesOfAllSizes(t *testing.T) {
+	t.Parallel()
+	pki := newPKI(t)
+	var o attuneproxy.Options
+	o.Access.TLS = func(string) (*tls.Config, error) { return pki.client(tlsfiles.Names{}), nil }
+	eachDriver(t, func(t *testing.T, cfg Config) {
+		own := pki.config()
+		cfg.Listen, cfg.TLS, cfg.MaxItemSize = own.Listen, own.TLS, 2<<20
+		for _, addr := range start(t, cfg).Addrs() {
+			proxy := StartProxy(t, o, addr)
+			stalled, c := dialAddr(t, proxy), dialAddr(t, proxy)
+			large := pattern(1<<20, 1)
+			stalled.set("large", large)
+			stalled.send(strings.Repeat("get large\r\n", 20))
+			for _, size := range []int{0, 100, 5000, 1, 20 << 10, 100, 300 << 10, 2 << 20, 1} {
+				value := pattern(size, size)
+				c.set("k", value)
+				if got := c.get("k"); !bytes.Equal(got, value) {
+					t.Errorf("%s: %d bytes come back as %d others", addr, size, len(got))
+				}
+			}
+			for range 20 {
+				stalled.want(fmt.Sprintf("VALUE large 0 %d\r\n%s\r\nEND\r\n", len(large), large))
+			}
+		}
+	})
+}
+
+func TestTrunkAdmitsNoClientOnceItsCAIsReplaced(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		pki := newPKI(t)
+		n := start(t, pki.config())
+		var trusted atomic.Pointer[tls.Config]
+		trusted.Store(pki.client(tlsfiles.Names{}))
+		l := simnet.Listen(t)
+		o := attuneproxy.Options{MaxConns: 100, Memory: 64 << 20, Net: simnet.Loopback(t), Log: zap.NewNop()}
+		o.Ports = []attuneproxy.Port{{Listeners: []net.Listener{l}, Controllers: n.Addrs()[:1]}}
+		o.Access.TLS = func(string) (*tls.Config, error) { return trusted.Load(), nil }
+		p := attuneproxy.New(o)
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		go p.Serve(ctx)
+		earlier := dialAddr(t, l.Addr().String())
+		earlier.ask("get k\r\n", "END\r\n")
+
+		trusted.Store(newPKI(t).client(tlsfiles.Names{}))
+		time.Sleep(11 * time.Second)
+		if err := p.Ready(); err == nil || !strings.Contains(err.Error(), "certificate") {
+			t.Errorf("the proxy says %v", err)
+		}
+		dialAddr(t, l.Addr().String()).ask("get k\r\n", "SERVER_ERROR ")
+		earlier.ask("get k\r\n", "END\r\n")
+
+		trusted.Store(pki.client(tlsfiles.Names{}))
+		time.Sleep(4 * time.Second)
+		if err := p.Ready(); err != nil {
+			t.Error(err)
+		}
+		dialAddr(t, l.Addr().String()).ask("get k\r\n", "END\r\n")
+	})
+}

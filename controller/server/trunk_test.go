@@ -1,0 +1,86 @@
+package server
+
+import (
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/mux"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/protocol"
+)
+
+func expect(t *testing.T, c net.Conn, commands, want string) {
+	t.Helper()
+	c.SetDeadline(time.Now().Add(attunetest.Patience))
+	_, _ = io.WriteString(c, commands) // the read fails, too
+	got := make([]byte, len(want))
+	if n, err := io.ReadFull(c, got); string(got) != want {
+		t.Fatalf("%.60q gets %d bytes, %.60q, want %.60q: %v", commands, n, got[:n], want, err)
+	}
+}
+
+// dialTrunk returns a function that opens a stream of a trunk with both lanes.
+func dialTrunk(t *testing.T, srv *Server) (open func() *mux.Stream) {
+	t.Helper()
+	lane := func() mux.Conn {
+		socket := mux.NewSocket(dial(t, srv))
+		expect(t, socket, protocol.TrunkCommand, protocol.TrunkResponse)
+		return mux.Conn{Conn: socket, Socket: socket}
+	}
+	first, err := mux.Dial(t.Context(), lane(), &budget.New(0).Replies)
+	if err != nil {
+		t.Fatal(err)
+	}
+	trunk := first.Trunk()
+	t.Cleanup(trunk.Wait)
+	t.Cleanup(trunk.Abort)
+	if err := trunk.Join(t.Context(), lane()); err != nil {
+		t.Fatal(err)
+	}
+	return func() *mux.Stream {
+		s, err := trunk.Open()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+}
+
+func TestStreamsHaveTheirOwnLoginsAndCountAsConnections(t *testing.T) {
+	for _, goroutines := range []bool{false, true} {
+		cfg := testConfig()
+		cfg.Hooks.Goroutines, cfg.MaxConns, cfg.AuthFile = goroutines, 3, authFile(t, "app:secret")
+		srv := start(t, cfg)
+		open := dialTrunk(t, srv)
+		user, stranger := open(), open()
+		expect(t, user, "set auth 0 0 10\r\napp secret\r\n", "STORED\r\n")
+		expect(t, stranger, "get k\r\n", "CLIENT_ERROR unauthenticated\r\n")
+		expect(t, open(), "get k\r\n", "ERROR Too many open connections\r\n")
+		expect(t, stranger, protocol.TrunkCommand, protocol.TrunkResponse)
+		if rest, err := io.ReadAll(stranger); len(rest) > 0 || err != nil {
+			t.Errorf("a stream that asks for a trunk gets %q, %v", rest, err)
+		}
+		expect(t, user, "get k\r\n", "END\r\n")
+	}
+}
+
+func TestStalledStreamSpillsItsResponse(t *testing.T) {
+	srv := start(t, testConfig())
+	open, value := dialTrunk(t, srv), strings.Repeat("0123456789abc", 70_000)
+	response := "VALUE k 0 910000\r\n" + value + "\r\nEND\r\n"
+	stalled, other := open(), open()
+	expect(t, stalled, "set k 0 0 910000\r\n"+value+"\r\n", "STORED\r\n")
+	b := srv.env.Budget
+	b.Replies.SetLimit(-1)
+	expect(t, stalled, "gat 0 k\r\ngat 0 k\r\n", "") // its value is a copy
+	attunetest.Eventually(t, "the response has left the memory", func() bool {
+		return b.Spill.Used() > 0 && b.Replies.Used() <= int64(unsentPiece+workspaceCost)
+	})
+	expect(t, other, "get k\r\n", response)
+	expect(t, stalled, "", response+response)
+	attunetest.Eventually(t, "the file is empty", func() bool { return b.Spill.Used() == 0 })
+}
