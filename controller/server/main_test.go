@@ -54,6 +54,7 @@ func start(t testing.TB, cfg config.Config) *Server {
 		must(errors.Join(sh.Close(), storage.Close()))
 		e.Close()
 	})
+	must(srv.OpenUsers(t.Context()))
 	must(srv.OpenLoops(t.Context()))
 	must(srv.OpenListeners(t.Context()))
 	return srv
