@@ -42,7 +42,7 @@ func (e exported) scrape(t *testing.T, n *Node) {
 func (e exported) scrapeProxy(t *testing.T, n *Node) {
 	t.Helper()
 	port := attuneproxy.Port{Listeners: []net.Listener{simnet.Listen(t)}, Controllers: n.Addrs()}
-	p := attuneproxy.New(attuneproxy.Options{Ports: []attuneproxy.Port{port}, MaxConns: 1, Net: simnet.Loopback(t), Log: zap.NewNop()})
+	p := attuneproxy.New(attuneproxy.Options{Ports: []attuneproxy.Port{port}, MaxConns: 1, Cache: 1 << 20, Net: simnet.Loopback(t), Log: zap.NewNop()})
 	ctx, stop := context.WithCancel(t.Context())
 	var serving sync.WaitGroup
 	serving.Go(func() { p.Serve(ctx) })
