@@ -8,6 +8,7 @@
 //
 //	controller.go  opens the parts in order, and closes them in reverse
 //	config.go      the configuration; reload.go: changes to it while the node runs
+//	oldfleet.go    the setting warm-from, at the start and in a reload
 //	start_over.go  the end of a node whose cluster has ended
 //	check.go       checks the settings without starting a node
 //	cluster.go     the peer port; left.go: a controller that was removed from its cluster

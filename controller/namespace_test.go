@@ -216,6 +216,7 @@ func TestOldFleetWarmsOnlyItsNamespace(t *testing.T) {
 			cfg.Listen = append(cfg.Listen, "127.0.0.1:0?flush-prefix=a:&flush-prefix=shop:")
 			cfg.WarmFrom = "memcached://" + m.Addr + patient + "&namespace=shop"
 			n := start(t, cfg)
+			takeOver(t, n)
 			all, shop, logins := dialNamespaces(t, n)
 			for _, key := range []string{"read", "deleted", "counter", "logins:read"} {
 				old.set(key, []byte("1"))

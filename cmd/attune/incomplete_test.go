@@ -95,7 +95,7 @@ func TestIncompleteImport(t *testing.T) {
 		{[]string{"--memory-limit", "8MiB"}, 1, "the cluster evicted"},
 	} {
 		p := startServe(t, append(c.setting, "--warm-from", "memcached://"+old.Addr+"?timeout=1m")...)
-		if out, errs, code := run(t, "", "import", "--server", p.addr); code != c.code || !strings.Contains(out+errs, c.says) {
+		if out, errs, code := run(t, "", "import", "--server", p.addr, "--force"); code != c.code || !strings.Contains(out+errs, c.says) {
 			t.Errorf("%q: exit %d, want %d and %q:\n%s%s", c.setting, code, c.code, c.says, out, errs)
 		}
 	}

@@ -81,7 +81,7 @@ func TestCommandsLogIn(t *testing.T) {
 		{[]string{"bench", "--server", plain, "--protocol", "binary", "--user", "shop", "--password-file", ca}, `rejects the login of user "shop": Auth failure.`},
 		{[]string{"get", "k", "-s", "tls:" + plain}, "the server does not use TLS at this address"},
 		{[]string{"get", "k", "-s", strings.TrimPrefix(secure, "tls:")}, "speaks TLS only"},
-		{append([]string{"import", "-s", secure}, login...), "start them with --warm-from"},
+		{append([]string{"import", "-s", secure}, login...), "give them the setting warm-from"},
 	} {
 		if out, errs, code := run(t, "", c.args...); code == 0 || !strings.Contains(errs, c.want) {
 			t.Errorf("%q: exit status %d, want %q\n%s%s", c.args, code, c.want, out, errs)

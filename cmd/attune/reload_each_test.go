@@ -63,6 +63,10 @@ func TestReloadOfEach(t *testing.T) {
 			})
 		}
 	}
+	memcached := attunetest.StartMemcached(t)
+	old, direct := "memcached://"+memcached.Addr+"?timeout=1m", dial(t, "tcp", memcached.Addr)
+	direct.send("set moved 0 0 1\r\nv\r\n")
+	direct.expect("STORED\r\n")
 	all, _ := p.config(t)
 	covered := map[string]bool{"backend": true} // by TestReload
 	for _, step := range []struct {
@@ -71,6 +75,8 @@ func TestReloadOfEach(t *testing.T) {
 	}{
 		{"max-item-size", "1MiB", "2MiB", asks(big, "STORED\r\n")},
 		{"max-item-size", "2MiB", "1MiB", asks(big, "SERVER_ERROR object too large for cache\r\n")},
+		{"warm-from", "", old, asks("get moved\r\n", "VALUE moved 0 1\r\nv\r\nEND\r\n")},
+		{"warm-from", old, "", asks("get moved\r\n", "END\r\n")},
 		{"max-staleness", "0s", "1h", stat("settings", "max_staleness", "1h0m0s")},
 		{"when-behind", "ask", "refuse", stat("settings", "when_behind", "refuse")},
 		{"fallback", "refuse", "local", stat("settings", "fallback", "local")},

@@ -24,7 +24,7 @@ func TestClientHashingCommands(t *testing.T) {
 			t.Fatalf("%s: exit %d, want %d and %s:\n%s%s", strings.Join(args, " "), got, code, pattern, out, errs)
 		}
 	}
-	want(0, "listed 20 items: 20 are in the cluster", "import")
+	want(0, "listed 20 items: 20 are in the cluster", "import", "--force")
 	want(2, "export must know", "export", old)
 
 	list := fmt.Sprintf("memcached://%s,127.0.0.1:1?hash=dalli", listen)

@@ -267,3 +267,19 @@ func askTwemproxy(t *testing.T, file, socket string) string {
 		return index
 	})
 }
+
+// The servers were chosen by the class MemcachedClient of MediaWiki 1.39.
+func TestLikeMediaWiki(t *testing.T) {
+	for list, want := range map[string]string{
+		"a:1,b:1,c:1":     "accccbcccababccaccccacaabcabccacaacbbbcb",
+		"a:1:2,b:1,c:1:4": "caaccccccbaacccbcbbcacacccacccaaacbabcac",
+	} {
+		h, got := mustParse(t, Scheme+list+"?hash=mediawiki"), ""
+		for i := range len(want) {
+			got += h.Servers[h.Pick(fmt.Append(nil, "wiki:MWSession:", i))].Addr[:1]
+		}
+		if got != want {
+			t.Errorf("%s:\n got %s\nwant %s", list, got, want)
+		}
+	}
+}

@@ -60,6 +60,12 @@ func md5Parts(b []byte) (parts [4]uint32) {
 	return parts
 }
 
+// mediaWikiHash returns the first four bytes of the MD5 sum as a big-endian number, without its highest bit.
+func mediaWikiHash(key []byte) uint32 {
+	sum := md5.Sum(key)
+	return binary.BigEndian.Uint32(sum[:]) & 0x7fffffff
+}
+
 // tail returns up to three bytes as a little-endian number.
 func tail(b []byte) (n uint32) {
 	for i, c := range b {

@@ -47,6 +47,7 @@ var algorithms = []algorithm{
 	{name: "twemproxy", function: "fnv1a_64", weights: true, build: weightedKetama},
 	{name: "twemproxy_modula", function: "fnv1a_64", weights: true, build: sortedModulo},
 	{name: "jump", build: sortedJump},
+	{name: "mediawiki", weights: true, byPosition: true, build: func(s []Server, _ function) picker { return modulo(s, mediaWikiHash) }},
 }
 
 func algorithmNames() string {

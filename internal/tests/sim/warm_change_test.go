@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -10,63 +9,41 @@ import (
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
-// During a rolling restart that changes warm-from, each controller deletes keys only on the servers of its own list.
+// The deletes have reached only the servers of the former list.
 func TestSimChangeOfWarmFromBringsNoDeletedKeyBack(t *testing.T) {
-	warmFrom := func(list string) func(*controller.Config) {
-		servers, options, _ := strings.Cut(list, "?")
-		return func(c *controller.Config) {
-			c.WarmFrom = strings.TrimSuffix("memcached://"+servers+"?hash=modula&"+options, "&")
-		}
-	}
 	const first, second = "127.9.2.1:11211", "127.9.2.2:11211"
-	change := func(t *testing.T, list string, test func(w *world, former, added *simcache.Server)) {
+	for list, sharesAServer := range map[string]bool{second: false, first + "," + second: true} {
 		for name, s := range map[string]shape{"one shard": {level: eventual}, "shards": {level: linearizable, shards: 2}} {
-			t.Run(name, func(t *testing.T) {
-				s.controllers, s.tune = 3, warmFrom(first)
+			t.Run(list+", "+name, func(t *testing.T) {
+				s.controllers = 3
+				s.tune = func(c *controller.Config) { c.WarmFrom = "memcached://" + first }
 				simulateStart(t, s, func(w *world) {
 					former, added := w.newServer(simcache.Options{}), w.newServer(simcache.Options{})
 					w.start(w.machines...)
 					w.awaitHealthy()
-					w.tune = warmFrom(list)
-					w.restart(w.n(1))
-					w.awaitHealthy()
-					test(w, former, added)
+					w.takeOver(w.n(1), clientPort)
+					items := keys("deleted", 20)
+					w.doAll(w.n(1), history.Delete, items, "")
+					for _, key := range items {
+						former.Set(key, "old")
+						if sharesAServer {
+							added.Set(key, "old")
+						}
+					}
+					w.must(w.reloadWarmFrom("memcached://"+list+"?hash=modula", w.machines...))
+					time.Sleep(time.Minute) // until the tombstones are collected
+					w.must(w.have(items, ""))
+					if !sharesAServer {
+						added.Set("next", "v")
+						w.awaitValues([]string{"next"}, "v")
+						w.takeOver(w.n(2), clientPort)
+						w.awaitValues([]string{"next"}, "v")
+						w.must(w.have(items, ""))
+					}
 				})
 			})
 		}
 	}
-	staysDeleted := func(w *world, at *machine, items []string, on ...*simcache.Server) {
-		for _, server := range on {
-			for _, key := range items {
-				server.Set(key, "old")
-			}
-		}
-		w.doAll(at, history.Delete, items, "")
-		time.Sleep(time.Minute) // until the tombstones are collected
-		w.must(w.have(items, ""))
-	}
-	t.Run("other servers", func(t *testing.T) {
-		change(t, second, func(w *world, former, added *simcache.Server) {
-			staysDeleted(w, w.n(1), keys("first", 20), former)
-			w.restart(w.n(2))
-			w.awaitHealthy()
-			w.restart(w.n(3))
-			w.awaitHealthy()
-			added.Set("next", "v")
-			w.awaitValues([]string{"next"}, "v")
-		})
-	})
-	t.Run("another namespace", func(t *testing.T) {
-		change(t, first+"?namespace=shop", func(w *world, former, _ *simcache.Server) {
-			staysDeleted(w, w.n(1), keys("outside", 20), former)
-		})
-	})
-	t.Run("a further server", func(t *testing.T) {
-		change(t, first+","+second, func(w *world, former, added *simcache.Server) {
-			staysDeleted(w, w.n(1), keys("restarted", 20), former, added)
-			staysDeleted(w, w.n(2), keys("running", 20), former, added)
-		})
-	})
 }
 
 func TestSimWarmFromComparesThePlacesOfKeys(t *testing.T) {
@@ -87,6 +64,7 @@ func TestSimWarmFromComparesThePlacesOfKeys(t *testing.T) {
 				servers := []*simcache.Server{w.newServer(simcache.Options{}), w.newServer(simcache.Options{})}
 				w.start(w.machines...)
 				w.awaitHealthy()
+				w.say(w.n(1), "delete attune:take-over:force\r\n", "DELETED\r\n")
 				w.tune = func(config *controller.Config) { config.WarmFrom = "memcached://" + c.after }
 				w.restart(w.n(1))
 				w.awaitHealthy()
@@ -110,28 +88,17 @@ func TestSimCorrectedNamespaceBringsNoDeletedKeyBack(t *testing.T) {
 	warmFrom := func(namespace string) func(*controller.Config) {
 		return func(c *controller.Config) {
 			c.WarmFrom = "memcached://127.9.2.1:11211?hash=modula&namespace=" + namespace
+			addNamespacePort(c, namespace)
 		}
 	}
 	simulateStart(t, shape{level: linearizable, controllers: 3, tune: warmFrom("shpo")}, func(w *world) {
 		w.newServer(simcache.Options{}).Set("session", "old")
 		w.start(w.machines...)
 		w.awaitHealthy()
+		w.takeOver(w.n(1), shopPort)
 		w.say(w.n(1), "delete shop:session\r\n", "NOT_FOUND\r\n")
 		w.tune = warmFrom("shop")
 		w.restartInTurn(w.machines...)
 		w.must(w.have([]string{"shop:session"}, ""))
-	})
-}
-
-func TestSimFirstWriteOfAMoveNeedsNoQuorumAtEventual(t *testing.T) {
-	s := shape{level: eventual, controllers: 3, shards: 2}
-	s.tune = func(c *controller.Config) { c.WarmFrom = "memcached://127.9.2.1:11211?hash=modula" }
-	simulateStart(t, s, func(w *world) {
-		w.newServer(simcache.Options{})
-		w.start(w.machines...)
-		w.await("all are ready", w.allReady) // awaitHealthy would write
-		w.kill(w.n(2), w.n(3))
-		time.Sleep(10 * time.Second)
-		w.say(w.n(1), "set k 0 0 1\r\nv\r\n", "STORED\r\n")
 	})
 }

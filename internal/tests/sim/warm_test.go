@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
-// warming runs a test at every level, with one shard and several, on a cluster with warm-from.
+// warming runs a test at every level, with one shard and several, on a cluster that has taken over from its warm-from.
 func warming(t *testing.T, test func(w *world, old *simcache.Server)) {
 	inParallel(t)
 	tune := func(c *controller.Config) { c.WarmFrom = "memcached://127.9.2.1:11211?hash=modula" }
@@ -24,6 +24,7 @@ func warming(t *testing.T, test func(w *world, old *simcache.Server)) {
 					old := w.newServer(simcache.Options{})
 					w.start(w.machines...)
 					w.awaitHealthy()
+					w.takeOver(w.n(1), clientPort)
 					w.net.SetQuality(5*time.Millisecond, 0)
 					test(w, old)
 				})

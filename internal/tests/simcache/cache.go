@@ -18,12 +18,13 @@ var chunks = func() (sizes []int) {
 }()
 
 type item struct {
-	key     string
-	value   []byte
-	flags   uint32
-	cas     int64
-	expires int64 // in unix seconds; 0: never
-	place   *list.Element
+	key      string
+	value    []byte
+	flags    uint32
+	cas      int64
+	expires  int64 // in unix seconds; 0: never
+	accessed int64 // when it was stored, or read by mg, in unix seconds
+	place    *list.Element
 }
 
 // size is ITEM_ntotal of memcached: the header, a cas, key and value with their terminators, and any flags.

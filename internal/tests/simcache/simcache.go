@@ -85,6 +85,7 @@ type process struct {
 	before      Stats // the counters of the Server at the start
 	connections int64
 	flushes     int64
+	clients     []string // the addresses of the open connections
 }
 
 // Start starts a server at port 11211 of an address that no other host has. The caller must kill it in the end.

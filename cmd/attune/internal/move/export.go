@@ -53,7 +53,8 @@ can move back to them with a warm cache. Items keep their flags and their remain
 
 The option hash in the URL says how your clients choose a server, so that they find the items. It is
 modula, ketama or ketama_weighted for libmemcached, pylibmc and php-memcached, or else gomemcache,
-dalli, pymemcache, spymemcached, spymemcached_ketama, twemproxy, twemproxy_modula or jump.
+dalli, pymemcache, spymemcached, spymemcached_ketama, twemproxy, twemproxy_modula, jump or
+mediawiki.
 
 With --follow, the command keeps running until you interrupt it. It deletes from the plain servers
 each key that changes in the cluster after the moment of the copy. So your clients can move one

@@ -1,0 +1,143 @@
+package warmfrom
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/replica/values"
+)
+
+// This file decides in which phase a controller begins, and handles the items that the cluster had before the move. Passing
+// hides such items, and after the takeover they would hide newer values of the old servers.
+
+const (
+	// fewItems is how many items of the move a controller may hold, as after a test. With more, clients already rely on them.
+	fewItems = 1000
+	// countTimeout bounds the search for them, which a start or a reload waits for.
+	countTimeout = 10 * time.Second
+	// removeTimeout bounds their removal, which reads the keys of all namespaces.
+	removeTimeout = 10 * time.Minute
+)
+
+var inUse = fmt.Sprintf("the cluster holds more than %d items of the clients of warm-from, which passing would hide", fewItems)
+
+// errInUse refuses a reload. A start cannot be refused, as earlier releases have accepted these settings.
+var errInUse = errors.New(inUse + ": if they are from a test, flush them and reload again; if they belong to another application, give the new one a namespace")
+
+// choosePhase reports whether a controller passes commands, given that the cluster is not bound to its list.
+func (o *Fleet) choosePhase(ctx context.Context) (passes bool, err error) {
+	if o.hasTakenOver(ctx) {
+		return false, nil
+	}
+	o.passage.on.Store(true)
+	all, _ := o.tell(ctx, ask, stepTimeout) // a takeover may be in progress, or a flush may just have removed the item at boundKey
+	peerPasses := len(all) > 1
+	if anyTakesOver(all) || peerPasses {
+		return !anyTakesOver(all), nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	for sh := range o.shards() {
+		keys, _ := o.findHidden(ctx, sh) // the takeover looks again
+		o.hidden += len(keys)
+	}
+	if o.hidden > fewItems && o.env.Opened.Load() {
+		return false, errInUse
+	}
+	return o.hidden <= fewItems, nil
+}
+
+// hasTakenOver reports whether an internal item shows that the first phase has ended. A move that 0.9.0 has begun has none.
+func (o *Fleet) hasTakenOver(ctx context.Context) bool {
+	if b, _ := o.readBinding(ctx); b.own {
+		return true
+	}
+	unbound, _ := o.read(ctx, unboundKey)
+	for _, s := range o.fleet.Servers {
+		if o.retired(s) || slices.Contains(serversIn(string(unbound.Value)), s.Addr) {
+			return true
+		}
+	}
+	return false
+}
+
+// findHidden returns keys of the move that a local shard holds. It stops when it has more than fewItems.
+func (o *Fleet) findHidden(ctx context.Context, sh *shard.Shard) (keys []attune.Key, err error) {
+	now := sh.Engine.Now()
+	err = sh.Replica.Scan(ctx, func(key []byte, it attune.Item) bool {
+		if o.fleet.Namespace.Contains(key) && !shard.IsReserved(key) && it.Live(now) {
+			keys = append(keys, sh.Key(string(key)))
+		}
+		return len(keys) <= fewItems
+	})
+	if errors.Is(err, values.ErrNoScan) {
+		return nil, nil
+	}
+	return keys, err
+}
+
+// removeHidden deletes the items of the move in the local shards, and returns when they can be fetched from the old servers.
+func (o *Fleet) removeHidden(ctx context.Context) error {
+	for sh := range o.shards() {
+		for more := true; more && !o.passage.isEnding(); {
+			keys, err := o.findHidden(ctx, sh)
+			if err == nil {
+				err = o.remove(ctx, sh, keys)
+			}
+			if err != nil {
+				return fmt.Errorf("removing the items that the cluster had before the move: %w", err)
+			}
+			more = len(keys) > fewItems
+		}
+	}
+	return o.outlastRemovals(ctx)
+}
+
+// remove deletes keys in a shard, unless the cluster takes over: their items may be newer than the takeover then.
+func (o *Fleet) remove(ctx context.Context, sh *shard.Shard, keys []attune.Key) error {
+	if len(keys) == 0 || !o.passage.enter() {
+		return nil
+	}
+	defer o.passage.inFlight.Done()
+	for batch := range slices.Chunk(keys, shard.BatchSize) {
+		var deletes []attune.Op
+		for _, key := range batch {
+			deletes = append(deletes, attune.Op{Verb: attune.Delete, Key: key})
+		}
+		results, err := o.write(ctx, sh, deletes)
+		for i := range results {
+			o.passage.noteRemoval(max(results[i].Item.Version.Millis(), sh.Engine.Now()))
+		}
+		if err == nil {
+			err = firstFailure(results)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	o.env.Log.Info("removed items that the cluster had before the move", zap.Int("items", len(keys)))
+	return nil
+}
+
+// outlastRemovals waits at causal and eventual, where a fetched item gets a version from some seconds ago, and would lose to a
+// recent delete or flush.
+func (o *Fleet) outlastRemovals(ctx context.Context) error {
+	const margin = 100 * time.Millisecond
+	for sh := range o.shards() {
+		engine, gossips := sh.Engine.(gossiper)
+		for gossips && engine.Before().Millis() <= o.passage.lastRemoval()+margin.Milliseconds() {
+			if !env.Sleep(ctx, margin) {
+				return context.Cause(ctx)
+			}
+		}
+	}
+	return nil
+}
