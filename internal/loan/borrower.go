@@ -12,9 +12,9 @@ import (
 const (
 	// promptly is the time within which a proxy is to confirm a recall.
 	promptly = 20 * time.Millisecond
-	// Any further time adds penalty times as much to the proxy's arrears, which shrink as time passes. With more than
-	// tolerated, it gets no sublease. So it may hang for one lease of 100 ms, and after that for 0.2 % of the time.
-	penalty, tolerated = 500, time.Minute
+	// Any further time adds penalty times as much to the proxy's arrears, which shrink as time passes. With more than one sublease can
+	// cause, it gets no further one. So it may hang for one sublease, and after that for 0.2 % of the time.
+	penalty = 500
 )
 
 // Counts has what the ledgers of a controller have done.
@@ -89,6 +89,7 @@ type conduct struct {
 	// chargedUntil is the time up to which delays have been charged. So one pause costs the same for any number of recalls.
 	chargedUntil time.Duration
 	clearedAt    time.Duration // when the arrears will have shrunk to nothing
+	longest      time.Duration // of its subleases, with the margin
 }
 
 // await sends a Drop or a DropAll for which r waits, at most until the end of the proxy's sublease.
@@ -124,7 +125,7 @@ func (b *Borrower) deservesSublease(now time.Duration) bool {
 	defer c.mu.Unlock()
 	c.chargeLocked(now)
 	hangs := len(b.awaited) > 0 && now-b.awaited[0].recall.began > promptly
-	return !hangs && c.clearedAt-now <= tolerated
+	return !hangs && c.clearedAt-now <= penalty*c.longest
 }
 
 // chargeLocked adds the notices that have ended to the arrears.
@@ -149,9 +150,9 @@ func (c *conduct) isClean(now time.Duration) bool {
 	return len(c.notices) == 0 && now > c.clearedAt
 }
 
-// noteSublease keeps c from being forgotten before a sublease has ended.
-func (c *conduct) noteSublease(until time.Duration) {
+// noteSublease records a sublease with its margin. c is not forgotten before that has ended.
+func (c *conduct) noteSublease(now, length time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.clearedAt = max(c.clearedAt, until)
+	c.clearedAt, c.longest = max(c.clearedAt, now+length), max(c.longest, length)
 }
