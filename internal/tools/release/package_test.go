@@ -261,7 +261,7 @@ func install(t *testing.T, deb, files string) {
 func checkApplicationProxy(t *testing.T, addresses *strings.Replacer, run func(command string) string, want func(command, out string)) {
 	step := func(mark string) string {
 		block := addresses.Replace(blockOf(t, "docs/add-application.md", "<!-- "+mark+" -->"))
-		return regexp.MustCompile(`warm-from = .*\n|, tls:10\.[\d.:]+`).ReplaceAllString(block, "")
+		return regexp.MustCompile(`(?:warm-from|tls-dir) = .*\n|, tls:10\.[\d.:]+`).ReplaceAllString(block, "")
 	}
 	run("useradd --user-group shop; useradd --user-group wiki; cat >>/etc/attune/config.ini <<END\n" + step("its namespace") + "END")
 	run("sed -i /^shop:/d /etc/attune/certs/users; rm /shop.password\n" + step("its user"))
