@@ -73,6 +73,8 @@ type world struct {
 	onStep   atomic.Pointer[func(m *machine, change config.Change, step int)]
 
 	allServers []*simcache.Server // whether a controller uses them or not
+
+	cachingProxies byte // how many have been started
 }
 
 // machine is the place of a controller.
