@@ -291,10 +291,12 @@ var cutovers = []struct {
 	begin         func(w *world) error
 }{
 	{config.Resharding, 1, reshardSteps, func(w *world) error { return w.reshard(w.n(1), 2, 3) }},
-	{config.Migration, 2, migrationSteps, func(w *world) error {
-		_, err := w.command(w.n(1), "/keyspaces", "action", "set", "prefix", "k:", "option", "shards=1")
-		return err
-	}},
+	{config.Migration, 2, migrationSteps, beginMigration},
+}
+
+func beginMigration(w *world) error {
+	_, err := w.command(w.n(1), "/keyspaces", "action", "set", "prefix", "k:", "option", "shards=1")
+	return err
 }
 
 // The new shard has no ledger, so its writes recall nothing.
@@ -355,16 +357,17 @@ func (w *world) requireFreshAcross(p *cachingProxy, change func(lender *machine)
 }
 
 func TestSimPausedProxyDelaysItsKeysOnce(t *testing.T) {
-	simulateLending(t, advisedLease, shape{}, func(w *world) {
+	simulateLending(t, longestLease, shape{}, func(w *world) {
 		const prompt = 10 * time.Millisecond
 		paused, other := w.startCachingProxy(nil), w.startCachingProxy(nil)
 		atOther := other.borrowed("{k}others")
 		paused.borrowed("{k}later")
 		c := paused.borrowed("{k}first")
 		other.warm(atOther, "get {k}others\r\n", hit("{k}others", "old"))
+		follower := w.bystander(w.lender()) // which forwards the writes of its clients together
 		w.freeze(paused.machine)
 		set := func(key string) time.Duration {
-			return took(func() { w.say(w.n(1), setOf(key, "new"), "STORED\r\n") })
+			return took(func() { w.say(follower, setOf(key, "new"), "STORED\r\n") })
 		}
 		first := make(chan time.Duration)
 		go func() { first <- set("{k}first") }()
@@ -373,7 +376,7 @@ func TestSimPausedProxyDelaysItsKeysOnce(t *testing.T) {
 			w.t.Errorf("the sets of other keys have taken %v and %v", unlent, others)
 		}
 		// The leader's clock may be slow, too, and it looks every 10 ms.
-		if waited := <-first; waited < advisedLease/3 || waited > loan.WithMargin(loan.WithMargin(advisedLease))+prompt {
+		if waited := <-first; waited < longestLease/10 || waited > loan.WithMargin(loan.WithMargin(longestLease))+prompt {
 			w.t.Errorf("the first set has taken %v", waited)
 		}
 		if again, later := set("{k}first"), set("{k}later"); max(again, later) > prompt {
@@ -381,6 +384,30 @@ func TestSimPausedProxyDelaysItsKeysOnce(t *testing.T) {
 		}
 		paused.mend()
 		paused.warm(c, "get {k}first\r\nget {k}later\r\n", hit("{k}first", "new")+hit("{k}later", "new"))
+	})
+}
+
+// The leader decides other writes during a recall, but not later ones of the same connection.
+func TestSimRecallKeepsTheOrderOfAPipeline(t *testing.T) {
+	simulateLending(t, longestLease, shape{}, func(w *world) {
+		for i, m := range w.machines {
+			lent, later := fmt.Sprint("{k}lent", i), keys(fmt.Sprint("{k}later", i, "-"), 1500)
+			p := w.startCachingProxy(nil)
+			p.borrowed(lent)
+			w.freeze(p.machine)
+			writer, written := w.pipeline(m), make(chan error)
+			go func() {
+				written <- writer.ask(setOf(lent, "new")+setsOf(later, 2000), strings.Repeat("STORED\r\n", 1+len(later)))
+			}()
+			time.Sleep(longestLease / 4)
+			read, err := history.ReadAll(w.target(m), later)
+			w.must(err)
+			if early := having(history.Hit, read); len(early) > 0 {
+				w.t.Errorf("%d sets at %v have overtaken that of the lent key", len(early), m)
+			}
+			w.must(<-written)
+			p.kill()
+		}
 	})
 }
 

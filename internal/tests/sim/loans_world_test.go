@@ -130,7 +130,7 @@ func (p *cachingProxy) warms(within time.Duration, read func()) bool {
 	return false
 }
 
-// warm repeats a command until its reply comes from the cache. The sublease then lasts for at least a third of a lease.
+// warm repeats a command until its reply comes from the cache.
 func (p *cachingProxy) warm(c *pipeline, command, reply string) {
 	p.w.t.Helper()
 	if !p.warms(15*loan.Rest, func() { p.w.must(c.ask(command, reply)) }) {
