@@ -86,3 +86,35 @@ func TestTakeoverNeedsTheRightToFlush(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusedTakeoverIsNoFailedCommand(t *testing.T) {
+	t.Parallel()
+	eachDriver(t, func(t *testing.T, cfg Config) {
+		cfg.WarmFrom = "memcached://" + attunetest.FreeAddr(t)
+		n := start(t, cfg)
+		c := dial(t, n)
+		c.send("delete attune:take-over\r\n")
+		if got := c.line(); !strings.HasPrefix(got, "SERVER_ERROR not executed: cannot tell whether") {
+			t.Fatalf("the takeover from a dead server gets %q", got)
+		}
+		c.ask("get k\r\n", "END\r\n")
+		if failed := n.server.Counts().Failed; failed != 0 {
+			t.Errorf("%d commands count as failed", failed)
+		}
+	})
+}
+
+// The import of 0.9.0 reads warm_from, does not take over, and counts each hit as a copied item.
+func TestEarlierImportFindsNoServersBeforeTheTakeover(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig(t)
+	cfg.WarmFrom = "memcached://" + attunetest.StartMemcached(t).Addr + patient
+	n := start(t, cfg)
+	if got := dial(t, n).stats("settings")["warm_from"]; got != "" {
+		t.Errorf("while commands are passed, warm_from is %q", got)
+	}
+	takeOver(t, n)
+	if got := dial(t, n).stats("settings")["warm_from"]; got != cfg.WarmFrom {
+		t.Errorf("after the takeover, warm_from is %q", got)
+	}
+}

@@ -28,6 +28,7 @@ func TestOneApplicationMovesInAndOut(t *testing.T) {
 	long := strings.Repeat("k", 250)
 	before.send("set a 0 0 1\r\n1\r\nset b 0 0 1\r\n2\r\nset " + long + " 0 0 1\r\n3\r\n")
 	before.expect("STORED\r\nSTORED\r\nSTORED\r\n")
+	before.Close() // the import refuses while others use the old server
 	logins.send("set c 0 0 1\r\nx\r\n")
 	logins.expect("STORED\r\n")
 

@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/oldfleet"
 	"github.com/attunekv/attune/replica/values"
 )
 
@@ -60,13 +61,14 @@ func (o *Fleet) hasTakenOver(ctx context.Context) bool {
 	if b, _ := o.readBinding(ctx); b.own {
 		return true
 	}
+	return slices.ContainsFunc(o.fleet.Servers, o.retired) || o.earlierReleaseFetches(ctx)
+}
+
+// earlierReleaseFetches reports whether a controller of 0.9.0 has announced that it fetches items from one of the servers.
+func (o *Fleet) earlierReleaseFetches(ctx context.Context) bool {
 	unbound, _ := o.read(ctx, unboundKey)
-	for _, s := range o.fleet.Servers {
-		if o.retired(s) || slices.Contains(serversIn(string(unbound.Value)), s.Addr) {
-			return true
-		}
-	}
-	return false
+	announced := serversIn(string(unbound.Value))
+	return slices.ContainsFunc(o.fleet.Servers, func(s *oldfleet.Server) bool { return slices.Contains(announced, s.Addr) })
 }
 
 // findHidden returns keys of the move that a local shard holds. It stops when it has more than fewItems.

@@ -31,6 +31,10 @@ type HashCheck struct{ Listed, Misplaced int64 }
 // may be left over from a previous list of servers.
 func (c HashCheck) Wrong() bool { return c.Misplaced > c.Listed/4 }
 
+// Doubtful reports whether the clients may use a slightly different list. With a consistent hash, a mistake in one server
+// misplaces only about that server's share of the items.
+func (c HashCheck) Doubtful() bool { return c.Misplaced > c.Listed/100 }
+
 // CheckHash lists some keys of each server. It returns the error of the first server that does not list its keys.
 func (f *Fleet) CheckHash(ctx context.Context) (check HashCheck, err error) {
 	for _, s := range f.Servers {

@@ -282,6 +282,22 @@ func TestSimWrongHashIsReportedAtOnce(t *testing.T) {
 	})
 }
 
+// With a consistent hash, most keys are still where such a list says.
+func TestSimOneServerTooManyIsReported(t *testing.T) {
+	simulate(t, shape{level: linearizable, controllers: 3}, func(w *world) {
+		var servers []string
+		for range 8 {
+			servers = append(servers, w.newServer(simcache.Options{}).String())
+		}
+		spec := func(n int) string { return "memcached://" + strings.Join(servers[:n], ",") + "?hash=pymemcache" }
+		w.must(w.reloadWarmFrom(spec(7), w.machines...))
+		w.fill(w.n(1), "key", 200, "v")
+		w.must(w.reloadWarmFrom(spec(8), w.machines...))
+		w.requireWarned("may differ from the clients' list", "n1", "n2", "n3")
+		w.takeOver(w.n(1), clientPort) // the keys may as well be left over from a former list
+	})
+}
+
 func TestSimPassingHidesNoCacheThatIsInUse(t *testing.T) {
 	simulate(t, shape{level: linearizable, controllers: 3}, func(w *world) {
 		old := w.newServer(simcache.Options{})
