@@ -13,6 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -98,6 +99,30 @@ func TestRequests(t *testing.T) {
 	for _, key := range []string{"stale", "placeholder", "soon"} {
 		if r := s.do(Get, key, Item{}); r.Found || r.Err != nil {
 			t.Errorf("%s: %+v", key, r)
+		}
+	}
+}
+
+// Reading the second part of a response overwrites the first in the reader's buffer.
+func TestResponseThatArrivesInTwoParts(t *testing.T) {
+	const value = "a value that is longer than its line"
+	response := fmt.Sprintf("VA %d f7 t100\r\n%s\r\n", len(value), value)
+	for cut := range len(response) {
+		receive := func(r Request) Request {
+			parts := io.MultiReader(strings.NewReader(response[:cut]), strings.NewReader(response[cut:]))
+			if _, err := r.read(bufio.NewReader(parts)); err != nil {
+				t.Errorf("cut after %d bytes: %v", cut, err)
+			}
+			return r
+		}
+		got := receive(Request{Verb: Get}).Item
+		if string(got.Value) != value || got.Flags != 7 || got.TTL != 100 {
+			t.Errorf("get, cut after %d bytes: %q, flags %d, ttl %d", cut, got.Value, got.Flags, got.TTL)
+		}
+		pass := receive(Request{Verb: Pass, Op: &attune.Op{Verb: attune.Get}})
+		passed := pass.Result(0).Item
+		if string(passed.Value) != value || passed.Flags != 7 || passed.Expires != 100_000 {
+			t.Errorf("pass, cut after %d bytes: %q, flags %d, expiry %d", cut, passed.Value, passed.Flags, passed.Expires)
 		}
 	}
 }
