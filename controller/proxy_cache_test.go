@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	attuneproxy "github.com/attunekv/attune/internal/proxy"
 	"github.com/attunekv/attune/internal/tests/simnet"
+	attuneproxy "github.com/attunekv/attune/proxy"
 )
 
 // everything returns the responses to commands.

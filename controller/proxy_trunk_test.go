@@ -13,9 +13,9 @@ import (
 
 	"go.uber.org/zap"
 
-	attuneproxy "github.com/attunekv/attune/internal/proxy"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/tlsfiles"
+	attuneproxy "github.com/attunekv/attune/proxy"
 )
 
 func TestTrunkCarriesValuesOfAllSizes(t *testing.T) {

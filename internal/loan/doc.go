@@ -1,6 +1,6 @@
 // Package loan lets proxies answer linearizable gets from copies of their own. The leader of a shard lends items that have
 // rested for a while, and recalls the copies before it changes them. This package has the leader's side, and the messages. The proxy's
-// side is internal/proxy/cache, and docs/design/loans.md has the reasons.
+// side is proxy/cache, and docs/design/loans.md has the reasons.
 //
 //	message.go   what a proxy and a controller say to each other
 //	pipe.go      their connection, on which messages arrive in the order in which they were queued

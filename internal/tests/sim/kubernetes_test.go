@@ -21,9 +21,9 @@ import (
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/docs"
-	"github.com/attunekv/attune/internal/proxy"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/proxy"
 )
 
 // peersName is the headless Service of the chart, which has the address of each pod.

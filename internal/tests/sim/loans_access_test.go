@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/loan"
-	"github.com/attunekv/attune/internal/proxy"
+	"github.com/attunekv/attune/proxy"
 )
 
 // authFile is the path of an auth-file.

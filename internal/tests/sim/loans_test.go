@@ -11,8 +11,8 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/loan"
-	"github.com/attunekv/attune/internal/proxy"
 	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/proxy"
 	"github.com/attunekv/attune/replica/policy"
 )
 

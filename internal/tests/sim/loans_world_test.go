@@ -13,9 +13,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/loan"
-	"github.com/attunekv/attune/internal/proxy"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/proxy"
 )
 
 const proxyPort = 11211

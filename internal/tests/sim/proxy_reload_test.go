@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/proxy"
-	"github.com/attunekv/attune/internal/reload"
 	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/proxy"
+	"github.com/attunekv/attune/proxy/reload"
 )
 
 // program is the listener of one program of a proxy. Once that is replaced, it can no longer touch the sockets, as after an exec.

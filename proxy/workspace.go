@@ -3,8 +3,8 @@ package proxy
 import (
 	"sync"
 
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 // workspace has the slices that grow with the commands of a session. A session borrows them only while it has input, so

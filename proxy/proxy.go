@@ -13,9 +13,9 @@ import (
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/internal/lookup"
 	"github.com/attunekv/attune/internal/network"
-	"github.com/attunekv/attune/internal/proxy/cache"
-	"github.com/attunekv/attune/internal/proxy/retry"
-	"github.com/attunekv/attune/internal/reload"
+	"github.com/attunekv/attune/proxy/cache"
+	"github.com/attunekv/attune/proxy/reload"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 const (

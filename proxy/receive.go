@@ -8,8 +8,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 // maxHeld limits the size of a response that waits for those of earlier commands, in bytes.

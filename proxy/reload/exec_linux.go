@@ -14,7 +14,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
-	"github.com/attunekv/attune/internal/reload/stopsignal"
+	"github.com/attunekv/attune/proxy/reload/stopsignal"
 )
 
 // handoverVariable has the descriptor of the handover. That is a file in memory, as it has the passwords of clients.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/mux"
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 const (

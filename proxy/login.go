@@ -6,8 +6,8 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 // The proxy has no users. It tries a client's login at a controller, and repeats it on each further link of the session.

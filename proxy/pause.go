@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/reload"
+	"github.com/attunekv/attune/proxy/reload"
 )
 
 // pauseLimit is how long clients are held for others that are within a command. Some give a server up after a second.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 func playNumbered(t *testing.T, change func(*Options), test func(s *stage)) {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/bootclock"
-	"github.com/attunekv/attune/internal/proxy/cache"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/cache"
 )
 
 // newCache returns nil if the options ask for no cache.

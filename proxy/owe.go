@@ -11,8 +11,8 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 // paymentWait is how long commands wait for the debts of their keys.

@@ -2,8 +2,8 @@ package proxy
 
 import (
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 // This file recognizes the login of a text client that need not log in: see [protocol.Parser.PeekLogin].

@@ -9,8 +9,8 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/rawio"
-	"github.com/attunekv/attune/internal/reload"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/reload"
 )
 
 var _ reload.Proxy = (*Proxy)(nil)

@@ -5,8 +5,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 // connect makes the session's link lead to the controller of the attempt. reused is false if that link is new. After an error,

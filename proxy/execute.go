@@ -5,7 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/proxy/retry"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 type (

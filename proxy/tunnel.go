@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 // lastResponses is how long a tunnel passes responses on after the end of the client's input, while none arrives.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/internal/rawio"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 const (

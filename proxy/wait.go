@@ -7,8 +7,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/reload"
+	"github.com/attunekv/attune/proxy/reload"
 )
 
 const (

@@ -19,8 +19,8 @@ import (
 	"github.com/attunekv/attune/internal/mux"
 	"github.com/attunekv/attune/internal/network"
 	"github.com/attunekv/attune/internal/pauses"
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 const (

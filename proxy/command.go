@@ -4,8 +4,8 @@ import (
 	"bytes"
 
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/proxy/retry"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 // The faults that the proxy finds outside of an attempt.
