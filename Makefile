@@ -66,9 +66,9 @@ TEST = go test -vet=off -p $(AT_ONCE) -timeout 15m
 COMPILE = $(LAZY_GC) go list -export -test -f '{{""}}'
 # The packages whose tests start clusters of real processes, and all others but controller and the simulation.
 # The longest begin first, so that none of them is left at the end.
-PROCESSES = internal/tests/faults internal/tools/release cmd/attune docs/examples
-SIMULATION = ./internal/tests/sim
-OTHERS = ./replica ./kvadapter/... $$(go list ./... | grep -v -e '/controller$$' -e '/tests/sim$$' $(PROCESSES:%=-e '/%$$'))
+PROCESSES = test/faults deploy/release cmd/attune docs/examples
+SIMULATION = ./test/sim
+OTHERS = ./replica ./kvadapter/... $$(go list ./... | grep -v -e '/controller$$' -e '/test/sim$$' $(PROCESSES:%=-e '/%$$'))
 # Those of OTHERS whose source matches a pattern.
 OTHERS_WITH = $$(go list -f '{{.ImportPath}} {{.Dir}}' $(OTHERS) | while read -r name dir; do \
 	grep -qE '$(1)' "$$dir"/*.go && echo $$name; done)
@@ -97,7 +97,7 @@ operator:
 	cd deploy/kubernetes && CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags '-s -w' -o "$(abspath $(OPERATOR_BINARY))" ./attune-operator
 
 overlay:
-	@$(STATIC) $(LAZY_GC) go run ./internal/tests/sim/overlay bin/overlay
+	@$(STATIC) $(LAZY_GC) go run ./test/sim/overlay bin/overlay
 
 compile:
 	$(call stage,compile) $(STATIC) $(COMPILE) ./controller ./cmd/attune $(SIMULATION) $(OTHERS)
@@ -118,11 +118,11 @@ slow:
 	$(call stage,slow packages) $(STATIC) $(TEST) -count 1 -skip '^TestBulk' $(SLOW) ./protocol ./internal/clienthash
 	$(call stage,simulated controllers) $(STATIC) $(TEST) -run '^TestSim' ./controller
 	$(call stage,commands and stored data) $(STATIC) $(TEST) ./cmd/attune
-	$(call stage,upgrades) $(STATIC) $(TEST) -run '^TestUpgrade' ./internal/tests/faults
+	$(call stage,upgrades) $(STATIC) $(TEST) -run '^TestUpgrade' ./test/faults
 
 bulk:
 	$(call stage,bulk tests) $(STATIC) $(TEST) -run '^TestBulk' ./controller $(call OTHERS_WITH,^func TestBulk)
-	$(call stage,bulk faults) $(STATIC) $(TEST) -run '^TestBulk' ./internal/tests/faults
+	$(call stage,bulk faults) $(STATIC) $(TEST) -run '^TestBulk' ./test/faults
 
 compile-race: overlay
 	$(call stage,compile with race) $(WITH_RACE) $(COMPILE) $(RACE_FLAGS) $(RACE_ALWAYS)
@@ -173,10 +173,10 @@ faults: deps build
 
 faults-simulated: overlay
 	$(STATIC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves|OfRepeatedWrites)?$$' ./consistency/ordered/...
-	$(REPEATABLE) $(LAZY_GC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m ./internal/tests/sim
+	$(REPEATABLE) $(LAZY_GC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m ./test/sim
 
 faults-matrix:
-	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m -v ./internal/tests/faults/
+	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m -v ./test/faults/
 
 faults-verify:
 	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m ./controller/...
@@ -184,10 +184,10 @@ faults-verify:
 
 # The simulation of whole clusters: see docs/design/simulation.md.
 bin/sim: overlay
-	@$(REPEATABLE) go test -vet=off -c -o $@ ./internal/tests/sim
+	@$(REPEATABLE) go test -vet=off -c -o $@ ./test/sim
 
 bin/sim-race: overlay
-	@$(WITH_RACE) go test -vet=off $(RACE_FLAGS) -c -o $@ ./internal/tests/sim
+	@$(WITH_RACE) go test -vet=off $(RACE_FLAGS) -c -o $@ ./test/sim
 
 replay: bin/sim$(if $(RACE),-race)
 	@scripts/replay.sh $< "$(or $(RUN),TestSimSeeds)" $(or $(SEED),0)
@@ -201,33 +201,33 @@ verify: deps build
 
 # The files of a release, in dist. RELEASE takes flags: -targets linux/amd64 makes one platform.
 release:
-	go run ./internal/tools/release -version "$(VERSION)" -nfpm "$(NFPM)" $(RELEASE)
+	go run ./deploy/release -version "$(VERSION)" -nfpm "$(NFPM)" $(RELEASE)
 
 # The pictures of the web page and the shell in docs/img, of clusters under load: about five minutes,
 # with chromium. Without a browser the tests of the page skip.
 screenshots:
-	ATTUNE_SCREENSHOTS=$(CURDIR)/docs/img go test -count 1 -timeout 30m -v -run '^TestPage' ./internal/tests/faults/
+	ATTUNE_SCREENSHOTS=$(CURDIR)/docs/img go test -count 1 -timeout 30m -v -run '^TestPage' ./test/faults/
 
 bench:
 	go test -run '^$$' -bench . -benchmem ./...
 
 # The events of a cache's day at one and ten million items: see docs/benchmarks.md. RUN selects cells, as 1M/embedded does.
 bench-day: deps-servers build
-	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" go test -vet=off -timeout 0 -run '^$$' -bench 'Day/$(RUN)' -benchtime 1x ./internal/tools/bench
+	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" go test -vet=off -timeout 0 -run '^$$' -bench 'Day/$(RUN)' -benchtime 1x ./lab/bench
 
 # attune, the attune in BASELINE and the memcached in MEMCACHED_PROXY in turns: see docs/benchmarks.md. RUN selects cells,
 # as 100kB/eventual does.
 bench-look-aside: deps-servers build
 	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" ATTUNE_TEST_BASELINE="$(abspath $(BASELINE))" \
 		ATTUNE_TEST_MEMCACHED_PROXY="$(abspath $(MEMCACHED_PROXY))" \
-		go test -vet=off -timeout 0 -run '^$$' -bench 'LookAside/$(RUN)' -benchtime $(or $(ROUNDS),7)x ./internal/tools/bench
+		go test -vet=off -timeout 0 -run '^$$' -bench 'LookAside/$(RUN)' -benchtime $(or $(ROUNDS),7)x ./lab/bench
 
 # The README's table: attune proxy and three controllers, in turns with the memcached in MEMCACHED_PROXY. RUN selects rows,
 # as eventual does.
 bench-recommended: build
 	@[ -n "$(MEMCACHED_PROXY)" ] || { echo "usage: make bench-recommended MEMCACHED_PROXY=FILE"; exit 1; }
 	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" ATTUNE_TEST_MEMCACHED_PROXY="$(abspath $(MEMCACHED_PROXY))" \
-		go test -vet=off -timeout 0 -run '^$$' -bench 'Recommended/$(RUN)' -benchtime $(or $(ROUNDS),7)x ./internal/tools/bench
+		go test -vet=off -timeout 0 -run '^$$' -bench 'Recommended/$(RUN)' -benchtime $(or $(ROUNDS),7)x ./lab/bench
 
 deps:
 	@$(call stage,clients and servers) scripts/deps.sh

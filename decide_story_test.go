@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // stories are transcripts of conversations with memcached: a command, with its data block after

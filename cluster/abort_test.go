@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // Frames in an aborted connection are never delivered, and later ones are.

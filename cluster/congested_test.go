@@ -4,8 +4,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // A connection is congested while its peer does not read, and no longer.

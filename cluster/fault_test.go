@@ -11,8 +11,8 @@ import (
 
 	"go.uber.org/zap/zapcore"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // inject injects a fault, which outlasts the test unless lasts is set.

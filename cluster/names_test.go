@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/network"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // slowNames is a network on which each name stands for 127.0.0.1, and takes 5 s to look up.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // Responses that exceed the queue of their link together wait for room.

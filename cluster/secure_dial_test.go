@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // The side that connects sends the data, so it must check its peer even if that accepts anyone.

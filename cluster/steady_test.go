@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 func TestSteadyBeginsAnewWhenAReplicaLeaves(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 func noise(n int) []byte {

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // Pipelined reads that are fetched ahead in several rounds, because some count

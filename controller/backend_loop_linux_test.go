@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // An event loop reads from real sockets, which the simulated servers of other tests do not have.

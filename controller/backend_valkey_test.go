@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/replica/policy"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // Without eviction, writes are rejected once the server is full;

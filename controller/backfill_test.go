@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simcache"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/simcache"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // A controller that restarts gets its index without values. Its memcached has as many items as before, but old

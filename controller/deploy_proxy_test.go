@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/tests/simnet"
 	attuneproxy "github.com/attunekv/attune/proxy"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // An alert fires only for series of the metric that it begins with.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 var textFlushWithDelay = regexp.MustCompile(`flush_all +\+?0*[1-9]`)

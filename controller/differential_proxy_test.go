@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/proxy"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // A client cannot tell by the replies whether a proxy is in between, also if its commands are broken or arrive in pieces.

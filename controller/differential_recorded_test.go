@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 var record = flag.Bool("record", false, "record what the memcached named in ATTUNE_TEST_MEMCACHED answers, for TestLikeRecordedMemcached")

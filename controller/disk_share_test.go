@@ -9,10 +9,10 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/policy"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // sized is the URL of a backend of the smallest size, which has room for about 200 largeValues.

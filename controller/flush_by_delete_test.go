@@ -7,8 +7,8 @@ import (
 
 	attuneclient "github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	attuneproxy "github.com/attunekv/attune/proxy"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 const (

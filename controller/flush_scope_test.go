@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // withScopedPort gives cfg a second address, whose flush_all covers a: and b:.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/simcache"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/simcache"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // At every level: what is read often asks no server, and what changed is not

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // varying matches the fields of a line of watch that differ between servers and runs.

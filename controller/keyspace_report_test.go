@@ -7,7 +7,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/status"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // A migration reports how many items its source has, and how many of them stay there.

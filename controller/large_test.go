@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/server"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestLargeValues(t *testing.T) {

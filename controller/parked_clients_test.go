@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/enginetest"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestClientLeavesWhileParked(t *testing.T) {

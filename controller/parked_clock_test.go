@@ -6,7 +6,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/enginetest"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // TestClockIsReadBehindTheBarrier: what a barrier brings may have expired by the

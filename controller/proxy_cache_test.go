@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	attuneproxy "github.com/attunekv/attune/proxy"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // everything returns the responses to commands.

@@ -13,9 +13,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	attuneproxy "github.com/attunekv/attune/proxy"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 func TestTrunkCarriesValuesOfAllSizes(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // Settings change under load, at every level and with either driver, and no command

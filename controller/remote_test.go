@@ -16,9 +16,9 @@ import (
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // FuzzExecute: what a peer asks for is executed, or refused as malformed.

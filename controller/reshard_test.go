@@ -7,8 +7,8 @@ import (
 	"weak"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // reshard has n coordinate an attempt, and returns why it failed, or "".

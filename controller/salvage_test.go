@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // With a damaged log or state, a controller alone starts empty, and keeps the files, from which the intact items can be

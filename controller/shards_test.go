@@ -19,11 +19,11 @@ import (
 	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/status"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simcache"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/simcache"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // TestAnyControllerTakesAnyKey: three controllers hold two replicas of each of eight shards, and a

@@ -14,9 +14,9 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/snapshot"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simcache"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/simcache"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // askSnapshot begins a save, of which nothing is read yet.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // memcachedItemStats are the fields that memcached 1.6 has for each slab class in `stats items`.

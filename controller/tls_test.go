@@ -18,8 +18,8 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // pki is a CA, with a certificate for a controller on this machine.

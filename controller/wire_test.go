@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestPipelineIsAnsweredInOrder(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // awaitRepaid waits until the connections of n hold nothing of its budget.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // move does what a replica does for each record after a change of the list.

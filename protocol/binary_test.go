@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 var rewriteBinary = flag.Bool("rewrite-binary", false, "rewrite testdata/binary_*.txt from what the parser does")

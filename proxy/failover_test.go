@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/proxy/retry"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 func TestWriteThatWasNotExecutedGoesElsewhere(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/proxy/retry"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // fate is what happens to a write that arrives at a controller.

@@ -18,12 +18,12 @@ import (
 
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/mux"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // These tests have scripted controllers, and run in simulated time. Real controllers are in the packages controller and
-// internal/tests/sim.
+// test/sim.
 
 // hangUp, at the end of a scripted response, closes the connection.
 const hangUp = "<hang up>"

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/proxy/reload"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // state pauses the proxy, and returns what it would hand over.

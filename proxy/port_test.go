@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/fakedns"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/fakedns"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 func TestPortLeavesAnUnreadyControllerAndReturns(t *testing.T) {

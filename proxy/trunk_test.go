@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
+	"github.com/attunekv/attune/test/simnet"
 
 	"github.com/attunekv/attune/internal/failure"
 )

@@ -7,10 +7,10 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // A freed item reads as expired by any clock, and peers receive its original entry.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // Eviction is in LRU order even if a few large items are spread thinly over the segments.

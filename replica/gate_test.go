@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // During an install no lock is held. Statistics go on, and readers wait until all of it is there.

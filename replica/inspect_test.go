@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // A write between the lookup in the index and the read of the backend is not reported as a lost value.

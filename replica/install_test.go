@@ -15,10 +15,10 @@ import (
 	"testing/iotest"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/transfer"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // small is a history of a few dozen entries, of all kinds.

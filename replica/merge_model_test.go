@@ -12,9 +12,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // grave models a replica with tombstones as a map: the state of every key, and the bytes that a

@@ -9,9 +9,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // model is what a replica means: a map, and a floor.

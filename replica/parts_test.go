@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // An index keeps its totals through an install and a removal.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/policy"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 const cacheLimit = 4 << 20

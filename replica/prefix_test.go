@@ -15,10 +15,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/policy"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // prefixed is a replica with the least of an engine. Its clock advances a millisecond per version.

@@ -12,10 +12,10 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -15,10 +15,10 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
-	"github.com/attunekv/attune/internal/tests/indexaudit"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/transfer"
+	"github.com/attunekv/attune/test/fakestore"
+	"github.com/attunekv/attune/test/indexaudit"
 )
 
 // dump is the index as far as it is replicated.

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // Writers and readers of a few keys on a slow backend that sometimes fails: no read sees a value of

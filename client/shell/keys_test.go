@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/client/internal/memtest"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestKeysAndTTL(t *testing.T) {

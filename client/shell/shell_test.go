@@ -15,8 +15,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/attunekv/attune/client/internal/memtest"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // TestMain also runs the shell itself, for the tests with a terminal.

@@ -14,8 +14,8 @@ import (
 	"github.com/attunekv/attune/client/shell"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
-	"github.com/attunekv/attune/internal/tools/bench"
-	"github.com/attunekv/attune/internal/tools/verify"
+	"github.com/attunekv/attune/lab/bench"
+	"github.com/attunekv/attune/lab/verify"
 )
 
 // completeTimeout limits the query for the members in a completion. Only tests change it.

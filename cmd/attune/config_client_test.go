@@ -13,7 +13,7 @@ import (
 
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/view"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // securedConfig starts a controller that requires TLS 1.3, certificates, a token and a login, and

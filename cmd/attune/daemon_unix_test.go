@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // daemonOf runs attune memcached -d, and returns the function that stops the daemon as memcached's warm

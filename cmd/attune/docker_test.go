@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // TestImage builds the last stage of the Dockerfile, which needs no registry, with the binary

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/internal/limits"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // The machines of docs/install.md are loopback addresses here. This machine has all of them, so each controller is

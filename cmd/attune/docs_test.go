@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // longNumber matches a cas value, which differs between runs.

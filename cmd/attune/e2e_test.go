@@ -20,8 +20,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tools/bench"
+	"github.com/attunekv/attune/lab/bench"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestVersion(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestShowNamesAServerWithALowerItemLimit(t *testing.T) {

@@ -19,8 +19,8 @@ import (
 
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/status"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // A controller without a valid seed finds its cluster after attune join. Another one is started

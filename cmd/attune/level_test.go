@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // The steps of "Changing the level" in levels.md, with the keyspaces of the example in config.ini.

@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // attune is the binary under test, static as in releases. TestMain builds it.

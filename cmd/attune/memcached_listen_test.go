@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // startMemcached runs attune memcached until the end of the test, and returns when it serves.

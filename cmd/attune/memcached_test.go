@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // TestCalledMemcached runs the binary under the name memcached, as scripts may do.

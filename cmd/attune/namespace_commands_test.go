@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // applications is a controller with the namespaces shop and logins, and a port whose flush_all covers a+b:.

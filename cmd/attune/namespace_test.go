@@ -13,7 +13,7 @@ import (
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/cmd/attune/internal/move"
 	"github.com/attunekv/attune/internal/namespace"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestOneApplicationMovesInAndOut(t *testing.T) {

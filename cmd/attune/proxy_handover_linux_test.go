@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // startProxyProcess starts a controller, and a proxy with further settings. It returns all settings of the proxy.

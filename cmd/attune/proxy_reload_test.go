@@ -22,8 +22,8 @@ import (
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/proxy/reload"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // proxyProcess is attune proxy with a file of settings, started by a symbolic link.

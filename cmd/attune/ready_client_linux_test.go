@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // The README's cluster of attune memcached has no admin addresses, and keeps its items through the documented restarts.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestReadyMentionsAProxyThatIsDown(t *testing.T) {

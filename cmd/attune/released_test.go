@@ -23,7 +23,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // releasedData is the format of expected.json, see testdata/released/README.md.

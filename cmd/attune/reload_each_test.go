@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // config returns the settings that p shows at /config, by name.

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // reload writes the file that p was started with, makes p read it, and waits for a new log line

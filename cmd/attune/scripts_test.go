@@ -23,8 +23,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tools/testbed"
+	"github.com/attunekv/attune/lab/testbed"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // clone copies the files that startup.sh needs into a separate directory.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/client"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // TestTLS checks that bench accepts the certificate, and that there is no response in plain text.

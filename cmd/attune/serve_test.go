@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestMisspelledFlag(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // A cluster with keyspaces takes over from servers whose hash is unknown, and then follows the hashing of its clients.

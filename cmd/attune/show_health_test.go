@@ -11,7 +11,7 @@ import (
 
 	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/status"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestShowAfterAFailure(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // The survivor of two crashes starts over in its process, and must then still follow its file and its signals.

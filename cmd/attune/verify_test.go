@@ -21,10 +21,10 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/cmd/attune/internal/lab"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tools/history/broken"
-	"github.com/attunekv/attune/internal/tools/testbed"
-	"github.com/attunekv/attune/internal/tools/verify"
+	"github.com/attunekv/attune/lab/history/broken"
+	"github.com/attunekv/attune/lab/testbed"
+	"github.com/attunekv/attune/lab/verify"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // verifyRun runs attune verify without a timeout, and returns its output and its report.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // A writer finds no victim if another one has just made room, and a third may then use that room.

@@ -13,9 +13,9 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // TestLostBytesOfWhichAPeerIsNotSure: while the only other backend that may have them is

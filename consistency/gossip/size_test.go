@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // The first evictions need memory for the ghosts, and a lower limit leaves a large excess. No set pays for either.

@@ -17,9 +17,9 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // soakTime is how long each soak lasts: ATTUNE_SOAK, a duration, or so.

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"

@@ -13,10 +13,10 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // A value that one replica has lost is fetched from a peer; one that all have lost is evicted

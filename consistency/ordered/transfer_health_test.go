@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // The status is renewed at each tick, and a tick may fall into the moment in which a transfer leaves the group without a leader.

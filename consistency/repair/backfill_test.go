@@ -15,10 +15,10 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // same gives all peers n items, and returns their keys.

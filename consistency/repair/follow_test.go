@@ -15,11 +15,11 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/internal/tests/fakestore"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/fakestore"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // filledNode returns a replica with n items over a backend.

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // TestGivenUpIfAnotherStoreHasIt, and not before: another controller may have the value on

@@ -10,9 +10,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // TestMain passes over memberlist's probes: its Shutdown does not wait for one that is

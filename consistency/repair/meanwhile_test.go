@@ -7,10 +7,10 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // joinedBy gives p a fetcher that knows only old when it begins to ask, and newcomer too from then on.

@@ -12,11 +12,11 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/internal/tests/fakestore"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/fakestore"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 const (

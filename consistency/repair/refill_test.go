@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/test/fakestore"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // exportPart writes a part of the bytes of an export, and fails.

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/fakestore"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // stallingOnce are servers that take 200 ms for each batch of reads or probes, and fail these for a second.

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // Later wraps an engine, and completes each request at a random time: synchronously, by calling Done before the method

@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // TestEveryRequestMayBeAnsweredLater: what the engine is asked, in order, each

@@ -9,8 +9,8 @@ import (
 
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/mux"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func expect(t *testing.T, c net.Conn, commands, want string) {

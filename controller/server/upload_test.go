@@ -11,7 +11,7 @@ import (
 
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // An upload waits for the memory of another one, until it is refused and the silent connection is closed.

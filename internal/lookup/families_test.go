@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/fakedns"
+	"github.com/attunekv/attune/test/fakedns"
 )
 
 func TestAddressInUseStaysUntilItsFamilyIsAnswered(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -5,7 +5,7 @@ import (
 	"net"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/fakedns"
+	"github.com/attunekv/attune/test/fakedns"
 )
 
 func TestServerStaysWhileOnlyItsFamilyCannotBeLookedUp(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // parts is a stream from which pieces are missing.

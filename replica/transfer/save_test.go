@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // listing is an external backend that lists its records as of the start of the scan, so most stamps

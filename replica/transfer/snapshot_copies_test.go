@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // The whole index changes before a snapshot is read. The copies wait in the temporary file if there is one, and the

@@ -12,11 +12,11 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 func TestRecordsAreReadAsWritten(t *testing.T) {

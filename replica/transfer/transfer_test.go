@@ -12,11 +12,11 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/tests/indexaudit"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/indexaudit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

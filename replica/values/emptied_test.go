@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // emptied is servers that report no items, and call a function at the end of a listing.

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/indexaudit"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/test/indexaudit"
 )
 
 // The tests of this external package drive a store through a replica, as its changes come from there.

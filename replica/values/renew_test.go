@@ -7,11 +7,11 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // openExpirer opens a replica whose time is *now, in unix milliseconds.

@@ -10,11 +10,11 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/values"
+	"github.com/attunekv/attune/test/fakestore"
 )
 
 // overServers returns a replica with n items over fake cache servers.

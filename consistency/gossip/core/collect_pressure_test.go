@@ -7,7 +7,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/sim"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // tombstoneShare is how many tombstones fill the share of a node of newPressedNet.

@@ -16,9 +16,9 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/sim"
 	"github.com/attunekv/attune/consistency/gossip/state"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // filed simulates a backend on disk: a crash may lose any suffix of the puts and deletes since the

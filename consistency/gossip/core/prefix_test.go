@@ -11,8 +11,8 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/sim"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func mustFlushPrefix(t *testing.T, n *sim.Node, prefix string) {

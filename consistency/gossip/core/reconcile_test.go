@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/core"

@@ -16,7 +16,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/spread"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // arrives runs until nodes have version v of key, and returns how long that took.

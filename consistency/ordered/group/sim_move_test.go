@@ -7,7 +7,7 @@ import (
 	"testing/cryptotest"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // keep simulates the placement of a shard: each controller receives the set of holders after its

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // longestDelay is how long an attempt of a simProxy may wait in the socket of a controller that pauses.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/test/simnet"
 )
 
 // OpenMemcached opens the backend of servers. It is closed with the test.

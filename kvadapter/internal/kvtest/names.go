@@ -7,8 +7,8 @@ import (
 	"net"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/fakedns"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/test/fakedns"
 )
 
 // ResolveWith has the names of servers looked up by r, and at once when the next call is

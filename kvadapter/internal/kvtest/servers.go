@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tools/testbed"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/lab/testbed"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // MemcachedURL starts a memcached with these arguments, and returns its URL.

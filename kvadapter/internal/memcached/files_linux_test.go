@@ -7,9 +7,9 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/limits"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func openSharing(t *testing.T, files kvadapter.Option, addr string) kvadapter.Backend {

@@ -15,10 +15,10 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 	"github.com/attunekv/attune/kvadapter/storetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // on returns n keys that gomemcache's own selector puts on server i of servers.

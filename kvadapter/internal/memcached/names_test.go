@@ -5,10 +5,10 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/fakedns"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
+	"github.com/attunekv/attune/test/attunetest"
+	"github.com/attunekv/attune/test/fakedns"
 )
 
 // TestMemcachedNameMoves has the name of a server lead to another one while the first

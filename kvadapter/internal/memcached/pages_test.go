@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // Records of a new size get the pages that deletions have freed. With a window of an hour, memcached itself moves none.

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // together puts a record under each of n keys at once, most of them in batches, and returns their

@@ -17,9 +17,9 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // rawSet sets items 0 to n of a server, each to a record of version 1.

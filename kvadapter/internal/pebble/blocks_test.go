@@ -13,8 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter/internal/base"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestPebbleReadsADamagedBlockOnce(t *testing.T) {

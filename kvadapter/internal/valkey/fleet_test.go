@@ -8,11 +8,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tools/testbed"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 	"github.com/attunekv/attune/kvadapter/storetest"
+	"github.com/attunekv/attune/lab/testbed"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // startClusterMember starts a server for a Cluster, and returns the port at which members meet it.

@@ -3,9 +3,9 @@ package valkey_test
 import (
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestMeasureFollowsValkey(t *testing.T) {

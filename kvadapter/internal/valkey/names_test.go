@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tools/testbed"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
+	"github.com/attunekv/attune/lab/testbed"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestValkeyNameWithSeveralAddresses(t *testing.T) {

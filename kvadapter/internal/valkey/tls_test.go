@@ -11,12 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tlsfiles"
-	"github.com/attunekv/attune/internal/tools/testbed"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 	"github.com/attunekv/attune/kvadapter/storetest"
+	"github.com/attunekv/attune/lab/testbed"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 // secureValkey is a server that also listens by TLS, with a certificate for 127.0.0.1 and cache.example.

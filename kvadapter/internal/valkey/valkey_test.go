@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 	"github.com/attunekv/attune/kvadapter/storetest"
+	"github.com/attunekv/attune/test/attunetest"
 )
 
 func TestValkeyHoldsToBackend(t *testing.T) {

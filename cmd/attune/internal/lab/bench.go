@@ -17,7 +17,7 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
-	"github.com/attunekv/attune/internal/tools/bench"
+	"github.com/attunekv/attune/lab/bench"
 )
 
 // vsRounds is the default number of rounds of a comparison.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
-	"github.com/attunekv/attune/internal/tools/bench"
+	"github.com/attunekv/attune/lab/bench"
 )
 
 // newMissesCommand returns `attune bench misses`.

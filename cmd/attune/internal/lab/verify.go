@@ -28,8 +28,8 @@ import (
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/tools/verify"
 	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/lab/verify"
 )
 
 // Exit codes of `attune verify`. 2 is also the exit code of every command that could not run.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/attunekv/attune/consistency/keyspace"
-	"github.com/attunekv/attune/internal/tools/verify"
+	"github.com/attunekv/attune/lab/verify"
 )
 
 // localKeyspaces gives the cluster of --local the keyspaces of --keyspace.

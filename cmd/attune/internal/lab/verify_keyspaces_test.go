@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tools/verify"
+	"github.com/attunekv/attune/lab/verify"
 )
 
 func TestVerifyChoosesKeyspaces(t *testing.T) {

@@ -1,0 +1,110 @@
+package sim
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/lab/history"
+)
+
+func (w *world) pipelineTo(proxy history.Target) *pipeline {
+	conn, err := w.client.Dial(w.t.Context(), proxy.Addr)
+	w.must(err)
+	w.t.Cleanup(func() { conn.Close() })
+	return &pipeline{conn, bufio.NewReader(conn)}
+}
+
+// A client that writes at one controller, and then connects to the proxy of another, must read its write.
+func TestSimNewLinkStartsAtTheNewestState(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		t.Run(fmt.Sprint("shards=", shards), func(t *testing.T) {
+			everyLevel(t, orderedLevels[1:], shape{controllers: 3, shards: shards}, func(w *world) {
+				proxies := w.startProxies()
+				for i, lagging := range w.machines { // at least two of them are followers
+					w.net.SetDistance(func(_, to netip.Addr) time.Duration {
+						if to == lagging.ip {
+							return 40 * time.Millisecond
+						}
+						return 0
+					})
+					time.Sleep(time.Second)
+					for view := range 8 {
+						value := fmt.Sprint("value", i, view)
+						w.must(w.put(w.bystander(lagging), "k", value))
+						p := w.pipelineTo(proxies[i])
+						if reply, _, err := speakText(p, "k", ""); reply != value {
+							w.t.Errorf("a new client reads %q after %q: %v", reply, value, err)
+						}
+						p.Close()
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestSimProxyPrefersTheMajority(t *testing.T) {
+	everyLevel(t, outerLevels[1:], shape{controllers: 3}, func(w *world) {
+		p := w.pipelineTo(w.startProxies()[0])
+		w.must(p.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n"))
+		time.Sleep(time.Second)
+		w.partition(w.n(1))
+		w.say(w.n(2), "delete k\r\n", "DELETED\r\n")
+		time.Sleep(15 * time.Second)
+		for range 6 {
+			w.must(p.ask("get k\r\n", "END\r\n"))
+			time.Sleep(10 * time.Second)
+		}
+		w.kill(w.n(2), w.n(3))
+		w.must(p.ask("get other\r\n", "END\r\n"))
+		time.Sleep(time.Second)
+		w.must(p.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n"))
+		w.heal()
+		w.start(w.n(2), w.n(3))
+	})
+}
+
+// timeMultiGet returns how long a multi-get of the meta protocol takes.
+func (w *world) timeMultiGet(p *pipeline, keys []string) time.Duration {
+	began := time.Now()
+	p.SetDeadline(began.Add(patience))
+	_, err := io.WriteString(p, "mg "+strings.Join(keys, " v k q\r\nmg ")+" v k q\r\nmn\r\n")
+	for line := ""; err == nil && line != "MN\r\n"; {
+		line, err = p.replies.ReadString('\n')
+	}
+	w.must(err)
+	return time.Since(began)
+}
+
+func TestSimLastingFailureIsCheapThroughTheProxy(t *testing.T) {
+	everyLevel(t, orderedLevels[:1], shape{controllers: 5, shards: 5, replicas: 3, durable: true}, func(w *world) {
+		all, proxies, dead := w.fill(w.n(1), "key", 600, "v"), w.startProxies(), w.holders(w.firstShard())[:2]
+		const times = 10
+		total := func(connect func() *pipeline) (sum time.Duration) {
+			w.timeMultiGet(connect(), all) // it finds out that the failure lasts
+			for range times {
+				sum += w.timeMultiGet(connect(), all)
+			}
+			return sum
+		}
+		time.Sleep(time.Second)
+		w.kill(dead...)
+		alive := w.except(dead...)
+		through := func() *pipeline { return w.pipelineTo(proxies[slices.Index(w.machines, alive[0])]) }
+		direct, proxied := total(func() *pipeline { return w.pipeline(alive[0]) }), total(through)
+		if proxied > 2*direct {
+			w.t.Errorf("with a dead shard, %d multi-gets take %v, and %v without the proxy", times, proxied, direct)
+		}
+		w.kill(alive...)
+		if proxied := total(through); proxied > time.Second {
+			w.t.Errorf("without controllers, %d multi-gets take %v", times, proxied)
+		}
+		w.start(w.machines...)
+	})
+}
