@@ -115,7 +115,7 @@ scenarios: compile-sim
 # protocol and clienthash compare with clients that make test does not install. The packages with clusters in real time run
 # one at a time: beside others, a cluster would get a tenth of a core, and its commands would time out.
 slow:
-	$(call stage,slow packages) $(STATIC) $(TEST) -count 1 -skip '^TestBulk' $(SLOW) ./protocol ./internal/clienthash
+	$(call stage,slow packages) $(STATIC) $(TEST) -count 1 -skip '^TestBulk' $(SLOW) ./protocol ./internal/servers/clienthash
 	$(call stage,simulated controllers) $(STATIC) $(TEST) -run '^TestSim' ./controller
 	$(call stage,commands and stored data) $(STATIC) $(TEST) ./cmd/attune
 	$(call stage,upgrades) $(STATIC) $(TEST) -run '^TestUpgrade' ./test/faults

@@ -1,6 +1,6 @@
 package attune
 
-import "github.com/attunekv/attune/internal/trace"
+import "github.com/attunekv/attune/internal/report/trace"
 
 // Trace records when a [Call] reached each step. The other types are the parts of a Trace.
 type (

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/lookup"
+	"github.com/attunekv/attune/internal/transport/address"
+	"github.com/attunekv/attune/internal/transport/lookup"
 )
 
 // maxReply limits the response to a login, in bytes.

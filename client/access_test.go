@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/client/internal/memtest"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 )
 
 // encrypted returns a server that uses TLS, and the Access for it.

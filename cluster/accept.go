@@ -11,8 +11,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/rawio"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
 const readSize = 64 << 10

@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/address"
+	"github.com/attunekv/attune/internal/transport/address"
 )
 
 // Kinds of a [Fault].

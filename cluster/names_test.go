@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/network"
+	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // RoundTrip summarizes the last pings of one controller to another. The zero value means that they are not known.

@@ -13,9 +13,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/rawio"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/transport/address"
+	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
 // TLS protects connections between peer ports. Both ends need a certificate that is signed by

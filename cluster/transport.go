@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/attunekv/attune/internal/network"
+	"github.com/attunekv/attune/internal/transport/network"
 )
 
 // transport is memberlist's own transport, except that faults apply to it, and that its dials

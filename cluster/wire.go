@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // Class is the class of traffic on a connection. Each class has its own connection, queue and

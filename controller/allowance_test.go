@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )

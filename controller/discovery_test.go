@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )

@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 )
 
 // reportFailedPeers logs each peer that goes without leaving, and without keeping its data, until the controller ends.

@@ -17,7 +17,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/route"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )

@@ -14,8 +14,8 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/sharding"
-	"github.com/attunekv/attune/internal/lookup"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/transport/lookup"
 )
 
 // Left reports whether an operator removed this node from its cluster.

@@ -19,7 +19,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/enginetest"
-	"github.com/attunekv/attune/internal/address"
+	"github.com/attunekv/attune/internal/transport/address"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )

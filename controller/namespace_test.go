@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 	attuneproxy "github.com/attunekv/attune/proxy"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )

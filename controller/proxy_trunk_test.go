@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 	attuneproxy "github.com/attunekv/attune/proxy"
 	"github.com/attunekv/attune/test/simnet"
 )

@@ -14,8 +14,8 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )

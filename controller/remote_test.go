@@ -15,8 +15,8 @@ import (
 	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/test/simnet"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/snapshot"
+	"github.com/attunekv/attune/internal/files/snapshot"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )

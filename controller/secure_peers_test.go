@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 	"github.com/attunekv/attune/test/simnet"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/snapshot"
+	"github.com/attunekv/attune/internal/files/snapshot"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simcache"
 	"github.com/attunekv/attune/test/simnet"

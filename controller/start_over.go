@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 )
 
 // CloseToStartOver closes the node and returns true if cause, an error of [Node.Fatal], means that its cluster has ended.

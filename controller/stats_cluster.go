@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"github.com/attunekv/attune/controller/sharding"
-	"github.com/attunekv/attune/internal/health"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/health"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/protocol"
 )
 

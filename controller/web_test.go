@@ -13,7 +13,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/admin/web"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/test/attunetest"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/diskspace"
-	"github.com/attunekv/attune/internal/spill"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/resource/diskspace"
+	"github.com/attunekv/attune/internal/resource/spill"
 	"github.com/attunekv/attune/kvadapter/internal/embedded"
 	"github.com/attunekv/attune/kvadapter/internal/memcached"
 	"github.com/attunekv/attune/kvadapter/internal/pebble"

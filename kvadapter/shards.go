@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
 	"github.com/attunekv/attune/kvadapter/internal/pebble"
 )

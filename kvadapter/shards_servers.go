@@ -1,7 +1,7 @@
 package kvadapter
 
 import (
-	"github.com/attunekv/attune/internal/address"
+	"github.com/attunekv/attune/internal/transport/address"
 )
 
 // EachServer returns a Batcher for each server in use, those of pinned lists included. It reaches that server whatever

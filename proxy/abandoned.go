@@ -3,7 +3,7 @@ package proxy
 import (
 	"time"
 
-	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
 // A write that a failure has delayed must not be executed once its client has given it up. But a socket does not tell a client that has

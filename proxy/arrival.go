@@ -3,7 +3,7 @@ package proxy
 import (
 	"time"
 
-	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
 // The removal after a failed write must spare every value that was written after the client sent that write. But input can wait in

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/attunekv/attune/internal/mux"
+	"github.com/attunekv/attune/internal/transport/mux"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/bootclock"
+	"github.com/attunekv/attune/internal/resource/bootclock"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/cache"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/proxy/retry"
 	"github.com/attunekv/attune/test/simnet"
 )

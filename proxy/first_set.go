@@ -1,7 +1,7 @@
 package proxy
 
 import (
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )

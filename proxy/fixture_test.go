@@ -16,8 +16,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/mux"
+	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/transport/mux"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/test/simnet"
 )

@@ -15,10 +15,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/client"
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/mux"
-	"github.com/attunekv/attune/internal/network"
-	"github.com/attunekv/attune/internal/pauses"
+	"github.com/attunekv/attune/internal/transport/address"
+	"github.com/attunekv/attune/internal/transport/mux"
+	"github.com/attunekv/attune/internal/transport/network"
+	"github.com/attunekv/attune/internal/transport/pauses"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )

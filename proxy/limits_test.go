@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 func largeSet(key string, size int) string {

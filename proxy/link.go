@@ -5,8 +5,8 @@ import (
 	"net"
 	"time"
 
-	"github.com/attunekv/attune/internal/mux"
-	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/transport/mux"
+	"github.com/attunekv/attune/internal/transport/rawio"
 	"github.com/attunekv/attune/proxy/retry"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )

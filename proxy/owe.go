@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 func TestCommandAfterAFailedWriteIsExecutedAsAtAController(t *testing.T) {

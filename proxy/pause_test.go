@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/proxy/reload"
 	"github.com/attunekv/attune/test/simnet"
 )

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/client"
-	"github.com/attunekv/attune/internal/lookup"
-	"github.com/attunekv/attune/internal/network"
+	"github.com/attunekv/attune/internal/transport/lookup"
+	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/proxy/cache"
 	"github.com/attunekv/attune/proxy/reload"
 	"github.com/attunekv/attune/proxy/retry"

@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/transport/rawio"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/reload"
 )

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/attunekv/attune/client"
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/mux"
+	"github.com/attunekv/attune/internal/transport/address"
+	"github.com/attunekv/attune/internal/transport/mux"
 	"github.com/attunekv/attune/protocol"
 )
 

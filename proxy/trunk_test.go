@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/proxy/retry"
 	"github.com/attunekv/attune/test/simnet"
 
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // cut drops all between the proxy and f.

@@ -5,7 +5,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )

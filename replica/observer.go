@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 )
 
 // Cause is the reason for an eviction.

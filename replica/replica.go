@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/resource/spill"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/policy"

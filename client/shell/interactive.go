@@ -17,7 +17,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/attunekv/attune/client"
-	hosts "github.com/attunekv/attune/internal/lookup"
+	hosts "github.com/attunekv/attune/internal/transport/lookup"
 )
 
 // promptSetup is the longest time that a new prompt takes to set the mode of the terminal.

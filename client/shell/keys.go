@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/attunekv/attune/client"
-	"github.com/attunekv/attune/internal/crawler"
+	"github.com/attunekv/attune/internal/servers/crawler"
 )
 
 // keys prints the keys with a prefix. It waits for a memcached that is too busy to list them.

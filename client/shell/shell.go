@@ -24,7 +24,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
 )
 
 // Exit codes of [Run].

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/attunekv/attune/client/internal/memtest"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
 	"github.com/attunekv/attune/test/attunetest"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
 )
 
 // maxRelative is the longest time to live that the protocol takes as a duration. A larger number is a unix time.

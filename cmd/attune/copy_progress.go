@@ -5,7 +5,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // copyProgress is the progress of copying items from one set of shards to another.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/internal/resource/limits"
 	"github.com/attunekv/attune/test/attunetest"
 )
 

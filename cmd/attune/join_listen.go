@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/address"
+	"github.com/attunekv/attune/internal/transport/address"
 )
 
 // This file derives the setting listen for the command that `attune join` prints.

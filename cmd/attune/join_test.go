@@ -18,8 +18,8 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/status"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/test/attunetest"
 )
 

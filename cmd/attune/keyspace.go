@@ -18,7 +18,7 @@ import (
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/view"
 	"github.com/attunekv/attune/consistency/keyspace"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // keyspaces prints the response to /keyspaces.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
 )
 
 // legacyOptions has the short name of each long option of a command line without a command: see docs/shell.md.

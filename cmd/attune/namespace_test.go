@@ -12,7 +12,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/cmd/attune/internal/move"
-	"github.com/attunekv/attune/internal/namespace"
+	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/test/attunetest"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
-	"github.com/attunekv/attune/internal/health"
+	"github.com/attunekv/attune/internal/report/health"
 )
 
 // readyAsClient is `attune ready` for a controller without an admin address, which it asks at the address in --server.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/client"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 	"github.com/attunekv/attune/test/attunetest"
 )
 

@@ -16,10 +16,10 @@ import (
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/filewatch"
-	"github.com/attunekv/attune/internal/heaplimit"
-	"github.com/attunekv/attune/internal/limits"
-	"github.com/attunekv/attune/internal/timeslice"
+	"github.com/attunekv/attune/internal/files/filewatch"
+	"github.com/attunekv/attune/internal/resource/heaplimit"
+	"github.com/attunekv/attune/internal/resource/limits"
+	"github.com/attunekv/attune/internal/resource/timeslice"
 )
 
 func newServeCommand() *cobra.Command {

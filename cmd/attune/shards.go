@@ -13,8 +13,8 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
-	"github.com/attunekv/attune/internal/clienthash"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/servers/clienthash"
 )
 
 // newShardsCommand returns `attune shards`.

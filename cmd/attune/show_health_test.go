@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/health"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/health"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/test/attunetest"
 )
 

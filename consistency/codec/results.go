@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // resultsFormat is the format version of encoded results.

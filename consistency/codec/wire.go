@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // Errors of decoding.

@@ -16,7 +16,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/resource/diskspace"
 )
 
 // Sync is the durability of a log.

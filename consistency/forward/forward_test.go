@@ -8,7 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/forward"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 )
 
 // A request frame, byte by byte: controllers of different releases exchange them.

@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/owner"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/index"
 )

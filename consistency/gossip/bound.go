@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency/gossip/core"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // renewalWait is how long after the start of a renewal commands wait for it. They may run on an event loop, whose other

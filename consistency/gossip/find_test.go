@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/test/simnet"

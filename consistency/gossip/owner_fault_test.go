@@ -16,7 +16,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // Killing an owner fails only the ops in flight, which are not retried.

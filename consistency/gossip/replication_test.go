@@ -11,7 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/peers"
-	"github.com/attunekv/attune/internal/pressure"
+	"github.com/attunekv/attune/internal/resource/pressure"
 	"github.com/attunekv/attune/kvadapter"
 )
 

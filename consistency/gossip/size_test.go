@@ -9,8 +9,8 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/test/simnet"
 )
 

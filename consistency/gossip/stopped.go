@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/roster"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	peerwire "github.com/attunekv/attune/internal/wire"
+	peerwire "github.com/attunekv/attune/internal/transport/wire"
 )
 
 // Tombstone collection waits for members that have stopped with their data. A member that started later, or was cut off,

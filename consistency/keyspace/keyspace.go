@@ -15,8 +15,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/attunekv/attune/internal/clienthash"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
+	"github.com/attunekv/attune/internal/servers/clienthash"
 )
 
 // Keyspace describes the keys that begin with Prefix and match no longer prefix in its [Table]. A zero field takes its

@@ -9,7 +9,7 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/ordered/group"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/ordered/relay"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 )
 
 // A frame of at most smallFrame bytes, such as a heartbeat or a vote, does not wait behind values.

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 
 	"github.com/attunekv/attune/consistency/ordered/relay"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 )
 
 func TestGroupsShareOneInbox(t *testing.T) {

@@ -1,6 +1,6 @@
 package ordered
 
-import "github.com/attunekv/attune/internal/pressure"
+import "github.com/attunekv/attune/internal/resource/pressure"
 
 // Room reports what writes wait for, and no limit. All writes of the shard queue at its leader, so each controller
 // notices overload by their latency. A limit at the leader would delay only its own clients, and those of the followers

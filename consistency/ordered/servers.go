@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 const (

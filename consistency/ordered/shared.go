@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/ordered/relay"
 	"github.com/attunekv/attune/consistency/ordered/rounds"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // Rounds lets the engines of a controller's shards share their read-index rounds. The zero value is ready.

@@ -16,9 +16,9 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/timeslice"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/resource/timeslice"
+	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/values"
 )

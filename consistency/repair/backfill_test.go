@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/test/attunetest"

@@ -10,8 +10,8 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/values"

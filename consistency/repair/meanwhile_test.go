@@ -7,7 +7,7 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/values"
 	"github.com/attunekv/attune/test/simnet"

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/test/fakestore"

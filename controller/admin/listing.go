@@ -14,7 +14,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // listing is a request to read shards.

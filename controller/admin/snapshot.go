@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/health"
-	"github.com/attunekv/attune/internal/snapshot"
+	"github.com/attunekv/attune/internal/files/snapshot"
+	"github.com/attunekv/attune/internal/report/health"
 	"github.com/attunekv/attune/replica/transfer"
 )
 

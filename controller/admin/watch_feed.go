@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/replica"
 )
 

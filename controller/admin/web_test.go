@@ -12,7 +12,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/telemetry"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // A view is compressed to a fraction of its size, for clients that accept that.

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/pressure"
+	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/resource/pressure"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/attunekv/attune/internal/pressure"
+	"github.com/attunekv/attune/internal/resource/pressure"
 )
 
 // Ticket has all claims of one connection or request. It is used by one goroutine at a time, and must not be copied

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 )
 
 // Writes that wait for another controller take longer as their number grows. If all were started at once, all would

@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/controller/env"
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/lookup"
+	"github.com/attunekv/attune/internal/transport/address"
+	"github.com/attunekv/attune/internal/transport/lookup"
 )
 
 // Names are looked up when they change, and every lookUpEvery.

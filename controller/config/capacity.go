@@ -5,7 +5,7 @@ import (
 	"math"
 	"strings"
 
-	"github.com/attunekv/attune/internal/heaplimit"
+	"github.com/attunekv/attune/internal/resource/heaplimit"
 	"github.com/attunekv/attune/kvadapter"
 )
 

@@ -4,7 +4,7 @@ import (
 	"math"
 	"testing"
 
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 )
 
 // The limit of an account applies to all its users together, so the number of shards and peers does not matter.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
-	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/servers/clienthash"
 )
 
 // Declaration has the settings from which a new cluster gets its keyspaces. Operators change those of a running cluster

@@ -7,7 +7,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
-	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/servers/clienthash"
 )
 
 // edited returns d after some lines were written into its file.

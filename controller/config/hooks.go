@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/diskspace"
-	"github.com/attunekv/attune/internal/network"
+	"github.com/attunekv/attune/internal/resource/diskspace"
+	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/replica"
 )
 

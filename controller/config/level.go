@@ -2,7 +2,7 @@ package config
 
 import (
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/address"
+	"github.com/attunekv/attune/internal/transport/address"
 )
 
 // DefaultLevel returns the level of a new cluster whose settings name none, which is linearizable. The exception is a

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/attunekv/attune/consistency/keyspace"
-	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/internal/access/users"
 )
 
 // KeyspacesMistake returns an error if text, from which Keyspaces was parsed, is valid but probably not what the

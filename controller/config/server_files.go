@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/internal/resource/limits"
 )
 
 // This file sizes the part of the open files that is for cache servers.

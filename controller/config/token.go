@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
 )
 
 // ReadToken reads an admin token: one word of ASCII.

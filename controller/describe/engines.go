@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/gossip/roster"
 	"github.com/attunekv/attune/controller/sharding"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // engines sums up the engines of the local shards, each of which is asked once.

@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/controller/telemetry"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/controller/telemetry"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/kvadapter"
 )
 

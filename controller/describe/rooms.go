@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/replica/room"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // surplusPingTimeout is how long a member may take to show that it runs. attune ready waits twice as long by default.

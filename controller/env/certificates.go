@@ -13,10 +13,10 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/filewatch"
-	"github.com/attunekv/attune/internal/tlsfiles"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/files/filewatch"
+	"github.com/attunekv/attune/internal/files/userinput"
+	"github.com/attunekv/attune/internal/transport/address"
 )
 
 // Certificates holds the TLS files of all ports and the gossip keys, and reloads them when they

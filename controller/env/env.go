@@ -13,8 +13,8 @@ import (
 	"github.com/attunekv/attune/controller/admission"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/telemetry"
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/replica/policy"
 )
 

@@ -10,9 +10,9 @@ import (
 	"syscall"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/lookup"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/transport/address"
+	"github.com/attunekv/attune/internal/transport/lookup"
 )
 
 // Listen opens a listener at addr, on the simulated network if the hooks have one. setting is the name of the flag that

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/telemetry"
-	"github.com/attunekv/attune/internal/otlp"
+	"github.com/attunekv/attune/internal/report/otlp"
 )
 
 // Tracer traces a sample of commands, and exports the traces to a collector. It also traces the requests that peers

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/otlp"
+	"github.com/attunekv/attune/internal/report/otlp"
 )
 
 // Traces that wait for the collector survive a change of the sample.

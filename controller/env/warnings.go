@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/attunekv/attune/internal/loss"
-	"github.com/attunekv/attune/internal/status"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/report/loss"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // expiryNotice returns how long before the end of a certificate operators are warned. Tools renew a short-lived one when

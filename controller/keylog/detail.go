@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/namespace"
+	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/protocol"
 )
 

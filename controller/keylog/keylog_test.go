@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/replica/policy"
 )

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/attunekv/attune/internal/namespace"
+	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/replica/policy"
 )

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // holderState is the state of a peer, as derived from its responses.

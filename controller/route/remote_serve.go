@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/controller/warmfrom"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // executeLimit bounds a request, in bytes. A command that exceeds the input buffer is a batch of its own.

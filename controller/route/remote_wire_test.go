@@ -7,7 +7,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/readrule"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // The bytes of a rule are those of the first release with shards.

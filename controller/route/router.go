@@ -16,8 +16,8 @@ import (
 	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/controller/warmfrom"
-	"github.com/attunekv/attune/internal/wire"
-	"github.com/attunekv/attune/internal/workers"
+	"github.com/attunekv/attune/internal/resource/workers"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // Router sends commands to the replica of their shard, here or on a peer, and executes the commands that peers forward.

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
 // socketListener accepts connections for the event loops. Package net would set five options on each and register it with

@@ -6,7 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/internal/resource/limits"
 )
 
 // connLimit is the limit of client connections, as one listener knows it. It depends on the shards of this controller,

@@ -8,8 +8,8 @@ import (
 
 	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/controller/readrule"
-	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/internal/access/users"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // Opcodes of the binary protocol.

@@ -11,8 +11,8 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/admission"
 	"github.com/attunekv/attune/controller/httpkeys"
-	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/internal/access/users"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
 )

@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/internal/access/users"
 )
 
 // openLogins returns a function that logs in as a, from one address.

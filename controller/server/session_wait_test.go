@@ -13,7 +13,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/controller/route"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/test/attunetest"
 )
 

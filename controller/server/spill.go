@@ -9,8 +9,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/mux"
-	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/resource/spill"
+	"github.com/attunekv/attune/internal/transport/mux"
 )
 
 // A response usually shares a large value with the embedded backend, so a slow client costs little. But a value from

@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
 // An event loop does the I/O of TLS connections as it does for other connections. Input passes through decrypt to the

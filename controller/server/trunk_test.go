@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/mux"
+	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/transport/mux"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/test/attunetest"
 )

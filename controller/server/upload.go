@@ -1,7 +1,7 @@
 package server
 
 import (
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/protocol"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/test/attunetest"
 )
 

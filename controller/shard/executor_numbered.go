@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // prepareNumbered prepares the numbered writes in Scratch for the engine, once Call has its deadline. It returns why they

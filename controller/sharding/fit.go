@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/attunekv/attune/controller/peers"
-	"github.com/attunekv/attune/internal/clienthash"
-	"github.com/attunekv/attune/internal/status"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/servers/clienthash"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // Each controller keeps a sample of the keys that its clients send. A hashing fits the clients if, for nearly all of

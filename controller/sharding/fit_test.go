@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/servers/clienthash"
 )
 
 func TestFit(t *testing.T) {

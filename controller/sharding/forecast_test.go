@@ -7,7 +7,7 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // The keyspace k: has half of 100 MiB of memory, and of 100 MiB of servers. The backend small has 30 MiB.

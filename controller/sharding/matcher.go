@@ -13,10 +13,10 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/clienthash"
-	"github.com/attunekv/attune/internal/lookup"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/servers/clienthash"
+	"github.com/attunekv/attune/internal/transport/address"
+	"github.com/attunekv/attune/internal/transport/lookup"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/servers/clienthash"
 )
 
 func TestMatch(t *testing.T) {

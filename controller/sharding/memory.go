@@ -6,7 +6,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // The shards of a controller share its memory: see package room. Any holder of a shard may decide

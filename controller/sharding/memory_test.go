@@ -5,7 +5,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 func TestOffersOfOtherHolders(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // Outage returns an error of package failure if no shard can execute a write here, nor a read with the given rule.

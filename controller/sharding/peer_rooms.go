@@ -13,8 +13,8 @@ import (
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/health"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/health"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // This file follows the room that peers have. A controller asks only for what it acts on:

@@ -3,7 +3,7 @@ package sharding
 import (
 	"testing"
 
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 func TestSilentPeerKeepsItsRoom(t *testing.T) {

@@ -17,9 +17,9 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
-	"github.com/attunekv/attune/internal/loss"
-	"github.com/attunekv/attune/internal/status"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/report/loss"
+	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 const (

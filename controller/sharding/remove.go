@@ -7,7 +7,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/peers"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // This file has what `attune leave` needs beyond moving the replicas of a running controller. The interface Removals of

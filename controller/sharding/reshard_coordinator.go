@@ -18,7 +18,7 @@ import (
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // progress is the coordinator's progress in an attempt.

@@ -15,7 +15,7 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // This file closes and deletes the replicas that the map has given to other controllers.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/replica/policy"
 )
 

@@ -16,8 +16,8 @@ import (
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
-	"github.com/attunekv/attune/internal/loss"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/loss"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // A controller without a data directory loses its replicas when it exits. So it first reports that it is stopping, and

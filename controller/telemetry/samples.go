@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // SampleEvery is the time between samples.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 func TestSamplesAreBounded(t *testing.T) {

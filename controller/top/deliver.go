@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/top/curve"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // All accesses to a key must reach one simulation, whichever controller its clients use. The simulator is on the first

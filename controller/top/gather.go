@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/top/curve"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/policy"

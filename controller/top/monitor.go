@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/policy"
 )

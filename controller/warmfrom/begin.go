@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/oldfleet"
+	"github.com/attunekv/attune/internal/servers/oldfleet"
 	"github.com/attunekv/attune/replica/values"
 )
 

@@ -5,7 +5,7 @@ import (
 	"math"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/oldfleet"
+	"github.com/attunekv/attune/internal/servers/oldfleet"
 )
 
 // needsItem reports whether the effect of a write depends on the item of its key.

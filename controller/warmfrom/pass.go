@@ -9,8 +9,8 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/namespace"
-	"github.com/attunekv/attune/internal/oldfleet"
+	"github.com/attunekv/attune/internal/access/namespace"
+	"github.com/attunekv/attune/internal/servers/oldfleet"
 )
 
 // In the first phase of a move, each controller passes the commands of its clients to the old servers, and the cluster

@@ -15,9 +15,9 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/peers"
-	"github.com/attunekv/attune/internal/oldfleet"
-	"github.com/attunekv/attune/internal/status"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/servers/oldfleet"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // The takeover ends the first phase of a move for good. No controller may fetch a key while another one still passes a write

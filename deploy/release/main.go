@@ -20,7 +20,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/internal/version"
+	"github.com/attunekv/attune/internal/report/version"
 )
 
 const targets = "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64,windows/amd64,windows/arm64"

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/servers/clienthash"
 )
 
 // maxHashedKeys bounds the keys of a target that is reached by hashing. Each takes 4 bytes of memory.

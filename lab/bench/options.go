@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/internal/address"
+	"github.com/attunekv/attune/internal/transport/address"
 )
 
 // Limits of Options. They turn typing errors into messages, instead of exhausting the machine.

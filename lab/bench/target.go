@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/lookup"
+	"github.com/attunekv/attune/internal/transport/address"
+	"github.com/attunekv/attune/internal/transport/lookup"
 )
 
 // A target is one server or cluster under test and the connections to it.

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
 )
 
 // Limits of a line of a trace.

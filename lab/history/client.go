@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/internal/lookup"
+	"github.com/attunekv/attune/internal/transport/lookup"
 )
 
 // Client is a connection to a memcached. It uses the meta dialect, which returns the versions

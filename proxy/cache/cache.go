@@ -19,7 +19,7 @@ import (
 	"github.com/maypok86/otter/v2"
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/loan"
+	"github.com/attunekv/attune/internal/transport/loan"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/attunekv/attune/internal/loan"
+	"github.com/attunekv/attune/internal/transport/loan"
 )
 
 const lease = 100 * time.Millisecond

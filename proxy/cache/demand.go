@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/attunekv/attune/internal/loan"
+	"github.com/attunekv/attune/internal/transport/loan"
 )
 
 // wantedAfter is how many reads of a key must have gone to controllers before the proxy asks for it.

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/attunekv/attune/internal/loan"
+	"github.com/attunekv/attune/internal/transport/loan"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/activation"
 
-	"github.com/attunekv/attune/internal/address"
+	"github.com/attunekv/attune/internal/transport/address"
 )
 
 // AddActivated inherits the sockets that systemd has passed to this process. systemd keeps them open while no proxy runs, so

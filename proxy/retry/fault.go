@@ -1,6 +1,6 @@
 package retry
 
-import "github.com/attunekv/attune/internal/failure"
+import "github.com/attunekv/attune/internal/report/failure"
 
 // Fault is a failure of a command. The zero value is none.
 type Fault struct {

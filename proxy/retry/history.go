@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 const (

@@ -3,7 +3,7 @@ package retry
 import (
 	"errors"
 
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // results is what has become of an attempt so far.

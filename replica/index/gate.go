@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // An install changes any number of entries, and no caller may see a part of it. It holds no lock meanwhile, but closes

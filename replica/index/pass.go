@@ -3,7 +3,7 @@ package index
 import (
 	"sync"
 
-	"github.com/attunekv/attune/internal/timeslice"
+	"github.com/attunekv/attune/internal/resource/timeslice"
 )
 
 // WalkChunk is how many entries a pass visits under one hold of a segment's lock: each may cost a

@@ -4,7 +4,7 @@ import (
 	"unsafe"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/prefetch"
+	"github.com/attunekv/attune/internal/resource/prefetch"
 )
 
 // PrefetchSteps is the number of steps of Prefetch.

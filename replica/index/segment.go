@@ -4,7 +4,7 @@ import (
 	"unsafe"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/prefetch"
+	"github.com/attunekv/attune/internal/resource/prefetch"
 )
 
 // Segments is the number of segments of the index. Each has its own lock.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/resource/spill"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/values"
 )

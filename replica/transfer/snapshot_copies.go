@@ -4,8 +4,8 @@ import (
 	"slices"
 	"unsafe"
 
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/resource/spill"
 	"github.com/attunekv/attune/replica/index"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/timeslice"
+	"github.com/attunekv/attune/internal/resource/timeslice"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"

@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"

@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/timeslice"
+	"github.com/attunekv/attune/internal/resource/timeslice"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"

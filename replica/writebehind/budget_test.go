@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 )
 
 // However many queues there are, they reach each level with at most 4/3 of the bytes of a single queue: one of them has

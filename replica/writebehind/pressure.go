@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/resource/budget"
 )
 
 // level is a number of queued bytes, in eighths of the capacity.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/kvadapter"
 )
 

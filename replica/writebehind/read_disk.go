@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/attunekv/attune/internal/workers"
+	"github.com/attunekv/attune/internal/resource/workers"
 )
 
 // A backend that is not a Batcher reads one value a call, from a disk or from a cache, and the caller cannot tell which.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // overdue is a context whose deadline has passed, and whose timer has not fired yet.

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/resource/diskspace"
 	"github.com/attunekv/attune/test/attunetest"
 )
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 	"github.com/attunekv/attune/test/attunetest"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/controller/telemetry"
-	"github.com/attunekv/attune/internal/health"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/health"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // scene is a cluster as n1 would describe it, in states that a real one passes too quickly, or needs many processes for.

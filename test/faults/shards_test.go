@@ -14,7 +14,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/lab/testbed"
 	"github.com/attunekv/attune/test/attunetest"

@@ -171,7 +171,7 @@ func TestFormatVersions(t *testing.T) {
 		{"data directory, linearizable and sequential", "consistency/disk/identity.go", `Raft +Format = (\d+)`},
 		{"data directory, causal and eventual", "consistency/disk/identity.go", `Journal +Format = 0x8(\d)`},
 		{"files of `pebble://`", "kvadapter/internal/pebble/pebble.go", `pebbleFiles = pebble\.Format(\w+)`},
-		{"snapshot", "internal/snapshot/snapshot.go", `firstLine = magic \+ "(\d+)`},
+		{"snapshot", "internal/files/snapshot/snapshot.go", `firstLine = magic \+ "(\d+)`},
 	} {
 		raw, err := os.ReadFile(c.file)
 		if err != nil {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/test/simcache"
 )

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 )
 
 const week = 7 * 24 * time.Hour

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/lab/history"
 )
 

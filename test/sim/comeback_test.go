@@ -9,7 +9,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 	"github.com/attunekv/attune/lab/history"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/replica/room"

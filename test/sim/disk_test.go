@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/resource/diskspace"
 )
 
 // disk is the condition of a machine's disk, which outlasts its controller. The zero value is healthy.

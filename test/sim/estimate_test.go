@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/replica/policy"
 )
 

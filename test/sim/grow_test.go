@@ -8,7 +8,7 @@ import (
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/replica/policy"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/clienthash"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/servers/clienthash"
 	"github.com/attunekv/attune/lab/history"
 )
 

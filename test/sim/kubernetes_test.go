@@ -21,7 +21,7 @@ import (
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/docs"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/proxy"
 )

@@ -11,7 +11,7 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/lab/history"
 )
 

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/admin"
-	"github.com/attunekv/attune/internal/snapshot"
+	"github.com/attunekv/attune/internal/files/snapshot"
 )
 
 // watch is attune watch. The result returns the next event.

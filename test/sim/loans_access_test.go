@@ -11,7 +11,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/loan"
+	"github.com/attunekv/attune/internal/transport/loan"
 	"github.com/attunekv/attune/proxy"
 )
 

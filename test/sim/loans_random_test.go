@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/attunekv/attune/internal/loan"
+	"github.com/attunekv/attune/internal/transport/loan"
 	"github.com/attunekv/attune/lab/history"
 )
 

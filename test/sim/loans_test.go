@@ -10,7 +10,7 @@ import (
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/loan"
+	"github.com/attunekv/attune/internal/transport/loan"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/proxy"
 	"github.com/attunekv/attune/replica/policy"

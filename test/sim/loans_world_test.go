@@ -12,7 +12,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/loan"
+	"github.com/attunekv/attune/internal/transport/loan"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/proxy"
 	"github.com/attunekv/attune/test/simnet"

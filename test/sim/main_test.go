@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/resource/diskspace"
 )
 
 // setting returns the number in an environment variable.

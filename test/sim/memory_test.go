@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/replica/policy"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/replica"
 )

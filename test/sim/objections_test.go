@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 	"github.com/attunekv/attune/lab/history"
 )
 

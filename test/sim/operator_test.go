@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/lab/history"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/protocol"
 )

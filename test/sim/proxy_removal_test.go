@@ -9,7 +9,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/replica/policy"
 )

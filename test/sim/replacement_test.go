@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/health"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/health"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // nextMayStop is attune ready --filled, with its look at members and shards.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/test/simnet"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/test/simnet"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 	"github.com/attunekv/attune/lab/history"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 var durableTrio = shape{level: eventual, controllers: 3, durable: true}

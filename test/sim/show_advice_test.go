@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/health"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/health"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 func (w *world) verdictOf(m *machine) (v health.Verdict) {

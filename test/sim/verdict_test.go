@@ -9,8 +9,8 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/admin/web"
-	"github.com/attunekv/attune/internal/health"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/health"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/test/simcache"
 )

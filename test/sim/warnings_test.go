@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/internal/health"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/report/health"
 )
 
 // warningsWith returns the warnings of attune show that contain a text. The cluster must be ok despite them.

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/attunekv/attune/internal/network"
+	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/test/attunetest"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/attunekv/attune/internal/network"
+	"github.com/attunekv/attune/internal/transport/network"
 )
 
 // gossip is a port for memberlist.

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/attunekv/attune/internal/network"
+	"github.com/attunekv/attune/internal/transport/network"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/consistency/gossip/hlc"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 	"github.com/attunekv/attune/replica/index"
 )
 

@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/consistency/gossip/hlc"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 )
 
 // A horizon makes absent members drop the older items that only they have. So a minority agrees on none, however old:

@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/state"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // All is the value of WriteAcks that requires every live member.

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/journal"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // With a data directory, a member is the same origin after a restart, with all of its data. So local changes are sent

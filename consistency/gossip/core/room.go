@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency/gossip/peers"
-	"github.com/attunekv/attune/internal/pressure"
+	"github.com/attunekv/attune/internal/resource/pressure"
 )
 
 // roomReport is what [Core.Room] reads without the mutex. It is written with the mutex held.

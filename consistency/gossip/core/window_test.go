@@ -7,8 +7,8 @@ import (
 
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/sim"
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/pressure"
+	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/resource/pressure"
 )
 
 const windowValue = 16 << 10

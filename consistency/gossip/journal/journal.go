@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune/consistency/disk"
-	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/resource/spill"
 )
 
 // typeBound is a record of the clock's bound.

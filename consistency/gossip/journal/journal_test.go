@@ -14,7 +14,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/disk/disktest"
-	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/resource/spill"
 )
 
 func TestMain(m *testing.M) {

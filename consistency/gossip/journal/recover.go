@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"github.com/attunekv/attune/consistency/disk"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // reading is the state of one pass over the journal's files. Open makes one pass, and Replay another.

@@ -38,8 +38,8 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/resource/budget"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 	"github.com/attunekv/attune/replica"
 )
 

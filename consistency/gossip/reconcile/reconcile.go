@@ -42,7 +42,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 )
 
 const (

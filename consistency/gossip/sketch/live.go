@@ -3,7 +3,7 @@ package sketch
 import (
 	"unsafe"
 
-	"github.com/attunekv/attune/internal/prefetch"
+	"github.com/attunekv/attune/internal/resource/prefetch"
 )
 
 // Live maintains the first cells of a set that changes continually, such as the states of a replica's keys. An item

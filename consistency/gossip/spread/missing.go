@@ -13,7 +13,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/report/loss"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/journal"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/resource/spill"
 	"github.com/attunekv/attune/replica"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/resource/spill"
 	"github.com/attunekv/attune/replica"
 )
 

@@ -2,7 +2,7 @@ package wire
 
 import (
 	"github.com/attunekv/attune/consistency/gossip/sketch"
-	peerwire "github.com/attunekv/attune/internal/wire"
+	peerwire "github.com/attunekv/attune/internal/transport/wire"
 )
 
 // Reader reads the fields of a frame. It adds the encodings of the gossip engine to the common reader.

@@ -8,10 +8,10 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
-	peerwire "github.com/attunekv/attune/internal/wire"
+	peerwire "github.com/attunekv/attune/internal/transport/wire"
 )
 
-// The kinds of frames, calls and streams between members. Package internal/wire assigns their numbers.
+// The kinds of frames, calls and streams between members. Package internal/transport/wire assigns their numbers.
 const (
 	FrameUpdates = peerwire.GossipUpdates
 	FrameDigest  = peerwire.GossipDigest

@@ -8,8 +8,8 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/ordered/group"
-	"github.com/attunekv/attune/internal/budget"
-	"github.com/attunekv/attune/internal/loan"
+	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/transport/loan"
 )
 
 // lendSim is a leaseSim whose leader lends to a proxy, which confirms only when the test says so. The third member has no leases, like

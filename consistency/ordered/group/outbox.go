@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 

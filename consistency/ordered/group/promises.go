@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/attunekv/attune/internal/loan"
+	"github.com/attunekv/attune/internal/transport/loan"
 )
 
 // promise is a read lease as a grantor sees it. Until it ends, the grantor helps no candidate of a later term to win, not

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/replica/transfer"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // A proxy may send a numbered write several times. The Decider executes it only if it is above the newest write of its

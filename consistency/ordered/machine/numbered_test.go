@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // newLeaderWithReceipts returns a leader that has all receipts since the first second of its clock.

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // State is the replicated state besides the replica. It is a pure function of the log prefix, so it

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 

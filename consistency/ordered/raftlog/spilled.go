@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/resource/spill"
 )
 
 // The oldest entries of a log may be in a temporary file. Their slots stay in memory, without the entries.

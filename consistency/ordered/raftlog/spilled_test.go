@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/attunekv/attune/consistency/disk"
-	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/resource/spill"
 )
 
 func TestSpilledEntriesAreReadLikeOthers(t *testing.T) {

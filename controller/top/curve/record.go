@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // Kind is what an [Access] did. The numbers are sent to peers.

@@ -7,7 +7,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"unsafe"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/prefetch"
+	"github.com/attunekv/attune/internal/resource/prefetch"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 

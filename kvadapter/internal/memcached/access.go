@@ -14,10 +14,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/rawio"
-	"github.com/attunekv/attune/internal/tlsfiles"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/files/userinput"
+	"github.com/attunekv/attune/internal/transport/address"
+	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
 // memcachedAccess holds the TLS and SASL settings that the servers require of a connection.

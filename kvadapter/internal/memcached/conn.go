@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
 // memcachedStride is the number of bytes after which a request gets a fresh timeout. Large values need more time,

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/internal/resource/limits"
 )
 
 // This file keeps the connections to memcached servers within their part of the open files.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/internal/resource/limits"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 	"github.com/attunekv/attune/test/attunetest"

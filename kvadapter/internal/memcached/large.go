@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 

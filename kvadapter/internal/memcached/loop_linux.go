@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
 const (

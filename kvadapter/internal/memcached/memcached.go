@@ -13,9 +13,9 @@ import (
 	"sync"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/spill"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/resource/spill"
+	"github.com/attunekv/attune/internal/transport/address"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
 	"github.com/attunekv/attune/kvadapter/internal/serverurl"

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/attunekv/attune/internal/serveraddr"
+	"github.com/attunekv/attune/internal/servers/serveraddr"
 )
 
 // lookUpEvery is the interval between DNS lookups of a server's name while the server is in use.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/resource/spill"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
 	"github.com/attunekv/attune/kvadapter/internal/serverurl"

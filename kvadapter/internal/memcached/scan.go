@@ -19,7 +19,7 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/crawler"
+	"github.com/attunekv/attune/internal/servers/crawler"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )

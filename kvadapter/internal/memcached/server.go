@@ -14,7 +14,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
-	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/transport/rawio"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
 	"github.com/attunekv/attune/kvadapter/internal/serverstate"

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
 // loopSocket is a non-blocking connection of a LoopReader. The runtime's poller does not know it, and so is not woken by it.

@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/resource/diskspace"
 )
 
 // Handling of disk faults.

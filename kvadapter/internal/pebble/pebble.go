@@ -18,8 +18,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/diskspace"
-	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/internal/resource/diskspace"
+	"github.com/attunekv/attune/internal/resource/limits"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/attunekv/attune/internal/diskspace"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
+	"github.com/attunekv/attune/internal/resource/diskspace"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/resource/diskspace"
 )
 
 // watchedFS lets the controller see how long Pebble's writes take. A device that hangs shows only in these, as the page

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/tlsfiles"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/files/userinput"
+	"github.com/attunekv/attune/internal/transport/address"
 )
 
 // DefaultTimeout is the timeout of a request if the URL names none.

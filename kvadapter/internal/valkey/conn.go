@@ -15,10 +15,10 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"github.com/attunekv/attune/internal/rawio"
-	"github.com/attunekv/attune/internal/serveraddr"
-	"github.com/attunekv/attune/internal/tlsfiles"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/files/userinput"
+	"github.com/attunekv/attune/internal/servers/serveraddr"
+	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
 // connect returns the client, which it makes before the first use. Callers that wait for one

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 	"github.com/attunekv/attune/kvadapter/storetest"

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
+	"github.com/attunekv/attune/internal/transport/address"
 	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
-	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
 )
 
 // certsFlags are the flags of `attune certs`.

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"github.com/attunekv/attune/internal/userinput"
-	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/internal/access/users"
+	"github.com/attunekv/attune/internal/files/userinput"
 )
 
 // NewPasswdCommand returns `attune passwd`.

@@ -16,8 +16,8 @@ import (
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/client/shell"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/transport/address"
 )
 
 // AdminTimeout limits a request to a controller.

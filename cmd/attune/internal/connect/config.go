@@ -12,9 +12,9 @@ import (
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/tlsfiles"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/files/userinput"
+	"github.com/attunekv/attune/internal/transport/address"
 )
 
 // configured is the controller that a configuration file describes.

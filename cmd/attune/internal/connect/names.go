@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/lookup"
+	"github.com/attunekv/attune/internal/transport/address"
+	"github.com/attunekv/attune/internal/transport/lookup"
 )
 
 // lookUp resolves the host names in --server. Tests replace it.

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
-	"github.com/attunekv/attune/internal/lookup"
+	"github.com/attunekv/attune/internal/transport/lookup"
 )
 
 // waited returns how long wait takes for a command line. The lookup of slow takes 5 s, that of unknown fails at once,

@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/shell"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
-	"github.com/attunekv/attune/internal/namespace"
+	"github.com/attunekv/attune/internal/access/namespace"
 )
 
 // shellKey is the context key for the [shell.Target] of a command.

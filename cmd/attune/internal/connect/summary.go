@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/attunekv/attune/client/admin"
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/transport/address"
 )
 
 // QuerySummary requests the summary of a controller.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/client/admin"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 func TestRedirectKeepsHTTPS(t *testing.T) {

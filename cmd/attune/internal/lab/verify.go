@@ -28,7 +28,7 @@ import (
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/internal/access/users"
 	"github.com/attunekv/attune/lab/verify"
 )
 

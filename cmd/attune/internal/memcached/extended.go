@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
 )
 
 // extended translates the suboptions of memcached's -o, and returns notes on the ignored ones.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/address"
-	"github.com/attunekv/attune/internal/lookup"
+	"github.com/attunekv/attune/internal/transport/address"
+	"github.com/attunekv/attune/internal/transport/lookup"
 )
 
 // This file handles --join of `attune memcached`.

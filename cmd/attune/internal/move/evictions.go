@@ -8,7 +8,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // watchEvictions returns a function that reports how many items a server has evicted since this call. It

@@ -21,9 +21,9 @@ import (
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
-	"github.com/attunekv/attune/internal/namespace"
-	"github.com/attunekv/attune/internal/oldfleet"
-	"github.com/attunekv/attune/internal/snapshot"
+	"github.com/attunekv/attune/internal/access/namespace"
+	"github.com/attunekv/attune/internal/files/snapshot"
+	"github.com/attunekv/attune/internal/servers/oldfleet"
 )
 
 // exporter copies a cluster to plain memcached servers.

@@ -23,9 +23,9 @@ import (
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
-	"github.com/attunekv/attune/internal/namespace"
-	"github.com/attunekv/attune/internal/snapshot"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/access/namespace"
+	"github.com/attunekv/attune/internal/files/snapshot"
+	"github.com/attunekv/attune/internal/files/userinput"
 )
 
 // NewSnapshotCommand returns `attune snapshot`. release is the version that salvaged snapshots record.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
 )
 
 // settingLines records which settings a file has.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/internal/resource/limits"
 )
 
 // Fitted returns s, adapted to the limits of this process.

@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/address"
+	"github.com/attunekv/attune/internal/transport/address"
 )
 
 // This file turns the text of a setting, as people write it, into its value.

@@ -21,9 +21,9 @@ import (
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
-	"github.com/attunekv/attune/internal/health"
-	"github.com/attunekv/attune/internal/status"
-	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/internal/files/userinput"
+	"github.com/attunekv/attune/internal/report/health"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // NewShowCommand returns `attune show`.

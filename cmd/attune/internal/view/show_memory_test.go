@@ -3,7 +3,7 @@ package view
 import (
 	"testing"
 
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 func TestMemoryLine(t *testing.T) {

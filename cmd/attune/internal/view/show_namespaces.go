@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // namespaceRow is an address with a namespace, and the keyspace that holds its keys.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // A controller of an earlier release may have any zone.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/client"
-	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/report/status"
 )
 
 // trafficTimeout limits a query of a controller's statistics.

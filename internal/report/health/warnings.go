@@ -1,0 +1,38 @@
+package health
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/attunekv/attune/internal/report/status"
+)
+
+// Warning is something that an operator should know, and that does not make the cluster degraded.
+type Warning struct {
+	Controllers []string `json:"controllers"`
+	Text        string   `json:"text"`
+	Lines       []string `json:"lines,omitempty"` // for the configuration file
+}
+
+// String returns the warning for a terminal, without a final newline.
+func (w Warning) String() string {
+	head := "at " + strings.Join(w.Controllers, ", ") + ": " + w.Text
+	return strings.Join(append([]string{head}, w.Lines...), "\n    ")
+}
+
+var warningKinds = []status.TroubleKind{status.SettingsOutdated, status.CertificateExpires, status.RecentLoss, status.FarLeader}
+
+// collectWarnings lists each warning once, with all controllers that have it.
+func (s *judgement) collectWarnings() {
+	for _, t := range s.Troubles {
+		if !slices.Contains(warningKinds, t.Kind) {
+			continue
+		}
+		i := slices.IndexFunc(s.Warnings, func(w Warning) bool { return w.Text == t.Detail && slices.Equal(w.Lines, t.Lines) })
+		if i < 0 {
+			i = len(s.Warnings)
+			s.Warnings = append(s.Warnings, Warning{Text: t.Detail, Lines: t.Lines})
+		}
+		s.Warnings[i].Controllers = append(s.Warnings[i].Controllers, t.Controller)
+	}
+}

@@ -1,0 +1,194 @@
+package mux
+
+import (
+	"bytes"
+	"runtime"
+	"slices"
+	"sync"
+
+	"github.com/attunekv/attune/internal/resource/timeslice"
+)
+
+const (
+	// maxQueue is how many bytes may wait for a connection before the writes beyond the small window wait, too.
+	maxQueue = 128 << 10
+	// A lane that has moved more than fewFrames since its last write gathers further ones, for up to maxPolls of the network.
+	fewFrames, maxPolls = 3, 4
+)
+
+// buffers has the memory for bytes that are about to be written, so that an idle lane holds none.
+var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
+func recycle(b *bytes.Buffer) {
+	if b.Cap() <= 4*maxQueue {
+		b.Reset()
+		buffers.Put(b)
+	}
+}
+
+// lane is one connection of a trunk.
+type lane struct {
+	trunk *Trunk
+	conn  Conn
+
+	// The mutex of the trunk guards the rest.
+	queue   *bytes.Buffer // frames that wait for the connection; nil if there are none
+	frames  int           // how many have arrived or were queued since the last write
+	line    []*Stream     // those that wait for room in the queue; each gets one frame in its turn
+	changed sync.Cond     // the queue has got its first frame or was emptied, or the trunk has ended
+}
+
+func (l *lane) start() {
+	t := l.trunk
+	t.running.Go(func() { t.fail(l.send()) })
+	t.running.Go(func() { t.fail(l.receive()) })
+}
+
+func (l *lane) addHeaderLocked(h header) {
+	t := l.trunk
+	if l == t.main {
+		t.saidLacksMemory = t.memory.Free() < 0
+	}
+	if t.saidLacksMemory {
+		h.flags |= lacksMemory
+	}
+	if l.queue == nil {
+		l.queue = buffers.Get().(*bytes.Buffer)
+		l.changed.Broadcast()
+	}
+	l.queue.Write(h.appendTo(l.queue.AvailableBuffer()))
+	l.frames++
+}
+
+// addDataLocked queues the first n bytes of segments, and returns the rest.
+func (l *lane) addDataLocked(segments [][]byte, n int) [][]byte {
+	for n > 0 {
+		part := min(n, len(segments[0]))
+		l.queue.Write(segments[0][:part])
+		n -= part
+		segments[0] = segments[0][part:]
+		if len(segments[0]) == 0 {
+			segments = segments[1:]
+		}
+	}
+	return segments
+}
+
+// queuedLocked returns the size of the queue in bytes.
+func (l *lane) queuedLocked() int {
+	if l.queue == nil {
+		return 0
+	}
+	return l.queue.Len()
+}
+
+func (l *lane) hasRoomLocked(s *Stream) bool {
+	return l.queuedLocked() < maxQueue && (len(l.line) == 0 || l.line[0] == s)
+}
+
+func (l *lane) joinLineLocked(s *Stream) {
+	if !s.isInLine {
+		l.line, s.isInLine = append(l.line, s), true
+	}
+}
+
+func (l *lane) leaveLineLocked(s *Stream) {
+	if s.isInLine {
+		i := slices.Index(l.line, s)
+		l.line, s.isInLine = slices.Delete(l.line, i, i+1), false
+		l.wakeLineLocked()
+	}
+}
+
+func (l *lane) wakeLineLocked() {
+	if len(l.line) > 0 {
+		l.line[0].changed.Broadcast()
+	}
+}
+
+// send writes the queue until the trunk has ended, and returns why.
+func (l *lane) send() error {
+	for {
+		if err := l.awaitFrames(); err != nil {
+			return err
+		}
+		runtime.Gosched() // other streams that are about to write share the system call
+		if l.trunk.hasDialed() {
+			l.gather()
+		}
+		batch := l.takeQueue()
+		if err := l.conn.write(batch.Bytes()); err != nil {
+			return err
+		}
+		recycle(batch)
+	}
+}
+
+func (l *lane) awaitFrames() error {
+	t := l.trunk
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for l.queue == nil && t.err == nil {
+		l.changed.Wait()
+	}
+	return t.err
+}
+
+// gather lets the goroutines run whose sockets are ready, for as long as that adds frames to a busy lane. Each write of a proxy
+// costs several messages among the controllers. There is no timer, so a lone frame does not wait.
+func (l *lane) gather() {
+	had := 0
+	for range maxPolls {
+		l.trunk.mu.Lock()
+		has, isFull := l.frames, l.queuedLocked() >= maxData
+		l.trunk.mu.Unlock()
+		if has == had || has <= fewFrames || isFull {
+			return
+		}
+		had = has
+		timeslice.Poll()
+	}
+}
+
+func (l *lane) takeQueue() (frames *bytes.Buffer) {
+	l.trunk.mu.Lock()
+	defer l.trunk.mu.Unlock()
+	frames, l.queue, l.frames = l.queue, nil, 0
+	l.wakeLineLocked()
+	l.changed.Broadcast()
+	return frames
+}
+
+// receive passes frames to their streams until the connection fails.
+func (l *lane) receive() error {
+	for in := l.conn.reader(l.readSize()); ; {
+		frame, err := in.Peek(headerSize)
+		if err != nil {
+			return err
+		}
+		h, err := parseHeader(frame)
+		if err != nil {
+			return err
+		}
+		frame, err = in.Peek(headerSize + int(h.size))
+		if err != nil {
+			return err
+		}
+		opened, err := l.trunk.deliver(l, h, frame[headerSize:])
+		if err != nil {
+			return err
+		}
+		if opened != nil {
+			l.trunk.accept(opened)
+		}
+		_, _ = in.Discard(len(frame)) // it is buffered
+	}
+}
+
+// readSize returns how many bytes one system call may read.
+func (l *lane) readSize() int {
+	if l == l.trunk.main {
+		return headerSize + maxData
+	}
+	return maxQueue
+}

@@ -1,0 +1,35 @@
+package rawio_test
+
+import (
+	"bytes"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/attunekv/attune/internal/transport/rawio"
+)
+
+func TestWriteSegments(t *testing.T) {
+	from, to := socketPair(t)
+	segments := [][]byte{nil, []byte("head"), {}}
+	for i := range 2 * rawio.MaxSegments {
+		segments = append(segments, []byte{byte(i)})
+	}
+	want := bytes.Join(segments[:rawio.MaxSegments], nil)
+	if n, errno := rawio.WriteSegments(from, segments); n != len(want) || errno != 0 {
+		t.Fatalf("wrote %d bytes, want %d: %v", n, len(want), errno)
+	}
+	got := make([]byte, 2*len(want))
+	n, _ := rawio.Read(to, got)
+	if !bytes.Equal(got[:max(n, 0)], want) {
+		t.Errorf("read %q, want %q", got[:max(n, 0)], want)
+	}
+
+	tooLarge := [][]byte{make([]byte, 32<<20), []byte("tail")}
+	if n, errno := rawio.WriteSegments(from, tooLarge); n <= 0 || n >= len(tooLarge[0]) {
+		t.Errorf("wrote %d bytes of more than the socket takes: %v", n, errno)
+	}
+	if _, errno := rawio.WriteSegments(from, tooLarge); errno != unix.EAGAIN {
+		t.Errorf("to a full socket: %v", errno)
+	}
+}
