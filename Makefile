@@ -80,7 +80,7 @@ SLOW = $(call OTHERS_WITH,attunetest\.Slow|testing\.Short)
 RACE_ALWAYS = ./controller ./proxy
 # The race detector would make simulations ten times slower, and tests that move or measure much memory meaningless.
 NO_RACE = Test(Sim|Bulk)
-# The tests of cmd/attune that make test runs: they check promises of docs/security.md, and start no cluster.
+# The tests of cmd/attune that make test runs: they check promises of docs/topics/security.md, and start no cluster.
 QUICK_COMMANDS = Test(Certs|Passwd)
 
 .PHONY: help build operator overlay test compile lint test-ci test-release compile-race compile-race-release compile-sim slow bulk race race-release
@@ -211,11 +211,11 @@ screenshots:
 bench:
 	go test -run '^$$' -bench . -benchmem ./...
 
-# The events of a cache's day at one and ten million items: see docs/benchmarks.md. RUN selects cells, as 1M/embedded does.
+# The events of a cache's day at one and ten million items: see docs/reference/benchmarks.md. RUN selects cells, as 1M/embedded does.
 bench-day: deps-servers build
 	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" go test -vet=off -timeout 0 -run '^$$' -bench 'Day/$(RUN)' -benchtime 1x ./lab/bench
 
-# attune, the attune in BASELINE and the memcached in MEMCACHED_PROXY in turns: see docs/benchmarks.md. RUN selects cells,
+# attune, the attune in BASELINE and the memcached in MEMCACHED_PROXY in turns: see docs/reference/benchmarks.md. RUN selects cells,
 # as 100kB/eventual does.
 bench-look-aside: deps-servers build
 	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" ATTUNE_TEST_BASELINE="$(abspath $(BASELINE))" \

@@ -1,4 +1,4 @@
-# Gives two applications a port each, with keys of their own: see docs/namespaces.md. The namespace
+# Gives two applications a port each, with keys of their own: see docs/topics/namespaces.md. The namespace
 # shop is published on ports 8010-8012, and logins on 8020-8022. Edit the names and ports to fit yours.
 #
 #   echo COMPOSE_FILE=docker-compose.yml:docker-compose.namespaces.yml >>.env

@@ -8,7 +8,7 @@
 # Variables before it, or in a file .env:
 #
 #   CONSISTENCY=eventual    the level: linearizable, sequential, causal, or eventual
-#   SHARDS=12 REPLICAS=2    the keys in 12 parts, each on two controllers: docs/sharding.md
+#   SHARDS=12 REPLICAS=2    the keys in 12 parts, each on two controllers: docs/topics/sharding.md
 #   VERSION=v2              the tag of the image attune: build attune1, then up -d one
 #                           service after the other for a rolling upgrade
 #   PUBLISH=10.0.0.1        where the ports are, in place of 127.0.0.1
@@ -108,7 +108,7 @@ services:
       ATTUNE_BACKEND: ${BACKEND:-memcached}://${BACKEND:-memcached}3:11211
     ports: ["${PUBLISH:-127.0.0.1}:8002:8000", "${PUBLISH:-127.0.0.1}:9092:9090"]
 
-  # One address for all three controllers: docs/proxy.md. Other containers reach it as proxy:11211.
+  # One address for all three controllers: docs/guide/connect.md. Other containers reach it as proxy:11211.
   proxy:
     <<: *attune
     profiles: ["proxy"]

@@ -48,7 +48,7 @@
 //     Get and GetMulti are repeated, at most once per controller.
 //   - a SERVER_ERROR (see [ErrorLine]) such as not ready or no quorum: the operation was not
 //     executed. Any operation except Raw has then been tried once on every controller, and the
-//     error is the response of the last one. docs/errors.md lists these errors.
+//     error is the response of the last one. docs/reference/errors.md lists these errors.
 //   - any other SERVER_ERROR: unless that list says otherwise, the outcome of a write is
 //     unknown. A read has been tried on the other controllers. After a write the
 //     controller stays the current one, as it is alive and responds with a reason.

@@ -349,8 +349,8 @@ func TestLossesAndFullDisksAreWatched(t *testing.T) {
 
 // Each alert says how bad it is, what it is, and where to read on.
 func TestAlertsSayWhatToDo(t *testing.T) {
-	const prefix = "https://github.com/attunekv/attune/blob/HEAD/docs/alerts.md#"
-	guide, err := os.ReadFile("../docs/alerts.md")
+	const prefix = "https://github.com/attunekv/attune/blob/HEAD/docs/reference/alerts.md#"
+	guide, err := os.ReadFile("../docs/reference/alerts.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -381,7 +381,7 @@ func TestAlertsSayWhatToDo(t *testing.T) {
 		}
 		for _, anchor := range anchors {
 			if !there[anchor] {
-				t.Errorf("docs/alerts.md has no #%s", anchor)
+				t.Errorf("docs/reference/alerts.md has no #%s", anchor)
 			}
 		}
 	})

@@ -4,7 +4,7 @@ package docs
 
 import "embed"
 
-// Pages has install.md, kubernetes.md and recipes.md.
+// Pages has the pages that show settings of whole clusters.
 //
-//go:embed install.md kubernetes.md recipes.md
+//go:embed guide/install.md topics/kubernetes.md topics/recipes.md
 var Pages embed.FS

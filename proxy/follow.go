@@ -228,7 +228,7 @@ func (c *controller) readAnnouncements(conn net.Conn) error {
 		case valid:
 			c.report(c.newsOf(a, connected))
 		case isUnknownCommand(line):
-			return errors.New("it is no attune controller, or its release is too old: see docs/upgrading.md")
+			return errors.New("it is no attune controller, or its release is too old: see docs/guide/upgrade.md")
 		default:
 			return unexpected(line)
 		}

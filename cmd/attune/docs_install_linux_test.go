@@ -10,14 +10,14 @@ import (
 	"github.com/attunekv/attune/test/attunetest"
 )
 
-// The machines of docs/install.md are loopback addresses here. This machine has all of them, so each controller is
+// The machines of docs/guide/install.md are loopback addresses here. This machine has all of them, so each controller is
 // given its name. TestRelease runs the same blocks as a service, with the user of the package.
 func TestOneFileForAllMachines(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("openssl"); err != nil {
 		t.Skip(err)
 	}
-	const page = "docs/install.md"
+	const page = "docs/guide/install.md"
 	s, text := newStage(t), markedBlock(t, page, "the file of all machines")
 	if lines := strings.Count(text, "\n"); lines > 8 {
 		t.Errorf("the file has %d lines", lines)

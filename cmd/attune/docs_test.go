@@ -52,14 +52,14 @@ func threeIn(t *testing.T, dir string, args ...string) (cluster []*process) {
 	return cluster
 }
 
-// TestTour runs the commands of docs/shell.md that are shown with their output, in
+// TestTour runs the commands of docs/reference/commands.md that are shown with their output, in
 // their order, on three controllers, and compares the output.
 func TestTour(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("needs bash")
 	}
-	page := textOf(t, "../../docs/shell.md")
+	page := textOf(t, "../../docs/reference/commands.md")
 	addresses := tourCluster(t)
 	commands := 0
 	for _, block := range regexp.MustCompile("(?s)```console\n(.*?)```").FindAllStringSubmatch(page, -1) {
@@ -87,14 +87,14 @@ func TestTour(t *testing.T) {
 // eventual, with a cluster.
 func TestShow(t *testing.T) {
 	t.Parallel()
-	raw, err := os.ReadFile("../../docs/shell.md")
+	raw, err := os.ReadFile("../../docs/reference/commands.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, rest, ok := strings.Cut(string(raw), "<!-- show -->\n```text\n")
 	want, _, ok2 := strings.Cut(rest, "```\n")
 	if !ok || !ok2 {
-		t.Fatal("docs/shell.md has no block <!-- show -->")
+		t.Fatal("docs/reference/commands.md has no block <!-- show -->")
 	}
 	// Tombstones are kept for two minutes. The memory of top would be shown only if it happened to sample a command.
 	cluster := three(t, "--consistency", "eventual", "--max-skew", "1m", "--disable-top")
@@ -124,11 +124,11 @@ func TestShow(t *testing.T) {
 			break
 		}
 		if time.Now().After(end) {
-			t.Fatalf("attune show prints\n%s\ndocs/shell.md has\n%s", have, want)
+			t.Fatalf("attune show prints\n%s\ndocs/reference/commands.md has\n%s", have, want)
 		}
 	}
 
-	page, err := os.ReadFile("../../docs/metrics.md")
+	page, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +139,7 @@ func TestShow(t *testing.T) {
 	}
 	for _, name := range names {
 		if !strings.Contains(string(page), name[1]) {
-			t.Errorf("docs/metrics.md says nothing of attune_gossip_%s", name[1])
+			t.Errorf("docs/reference/metrics.md says nothing of attune_gossip_%s", name[1])
 		}
 	}
 }
@@ -152,4 +152,17 @@ func markedBlock(t *testing.T, page, mark string) string {
 		t.Fatalf("%s has no block %q", page, mark)
 	}
 	return block[1]
+}
+
+// manualPages returns the paths of the README and of all pages for users.
+func manualPages(t *testing.T) []string {
+	pages := []string{"../../README.md"}
+	for _, part := range []string{"guide", "topics", "reference"} {
+		found, err := filepath.Glob("../../docs/" + part + "/*.md")
+		if len(found) == 0 {
+			t.Fatalf("docs/%s has no pages: %v", part, err)
+		}
+		pages = append(pages, found...)
+	}
+	return pages
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -19,8 +18,7 @@ import (
 // inTheManual returns the first group of each match of pattern in the pages for users.
 func inTheManual(t *testing.T, pattern string) (found []string) {
 	t.Helper()
-	pages, _ := filepath.Glob("../../docs/*.md") // the pattern is valid
-	for _, page := range append(pages, "../../README.md") {
+	for _, page := range manualPages(t) {
 		text := strings.ReplaceAll(textOf(t, page), "\\\n", "")
 		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
 			found = append(found, m[1])
@@ -77,7 +75,7 @@ func TestManualSettingsAreValid(t *testing.T) {
 		t.Skip(err)
 	}
 	s := newStage(t)
-	s.run(t, markedBlock(t, "docs/install.md", "the secrets")+"attune certs n1 tls\ncp certs/* .\n")
+	s.run(t, markedBlock(t, "docs/guide/install.md", "the secrets")+"attune certs n1 tls\ncp certs/* .\n")
 	here := strings.NewReplacer("10.0.0.", s.net, "cache.example.com", s.net+"1", "/etc/attune", s.dir,
 		"/var/lib/attune", t.TempDir(), "/data/", t.TempDir()+"/", "/FILE", s.dir+"/file", "FILE", s.dir+"/file")
 	check := func(text string, args ...string) {

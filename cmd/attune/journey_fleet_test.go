@@ -69,7 +69,7 @@ func (f *fleetJourney) eachKey(machine int, do func(c *memcache.Client, key stri
 
 // page returns a page of the manual, with the addresses of these machines.
 func (f *fleetJourney) page(name string) string {
-	text, err := os.ReadFile("../../docs/" + name)
+	text, err := os.ReadFile("../../docs/topics/" + name)
 	if err != nil {
 		f.t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/internal/files/userinput"
 )
 
-// legacyOptions has the short name of each long option of a command line without a command: see docs/shell.md.
+// legacyOptions has the short name of each long option of a command line without a command: see docs/reference/commands.md.
 var legacyOptions = map[string]string{
 	"--consistency": "-cons", "--kvhost": "-kvh", "--kvport": "-kvp", "--kvtype": "-kv", "--host": "-i", "--port": "-p",
 	"--client": "-cli", "--config": "-c", "--priority": "-pr", "--leader": "-l", "--member": "-m",

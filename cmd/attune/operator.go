@@ -20,7 +20,7 @@ func newOperatorCommand() *cobra.Command {
 		Short: "Run the Kubernetes operator",
 		Long: `Operator runs a cluster for each resource of the kind Attune in its Kubernetes namespace. It
 executes the program attune-operator, which must be in the same directory as attune. Released images
-contain that program, and make operator builds it. See docs/kubernetes.md.`,
+contain that program, and make operator builds it. See docs/topics/kubernetes.md.`,
 		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			self, err := os.Executable()

@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// This file relates the settings to the memory limit and the file descriptor limit of the process. docs/sizing.md
+// This file relates the settings to the memory limit and the file descriptor limit of the process. docs/topics/sizing.md
 // has the same formula for memory.
 
 const (

@@ -48,7 +48,7 @@ func (d Declaration) Table() keyspace.Table {
 // Difference explains how d differs from the complete table of a cluster, or contradicts itself, and which holds. lines
 // are the settings that end the difference. Both are empty if there is none. hasMap tells whether the cluster has a map of shards.
 func (d Declaration) Difference(cluster keyspace.Table, hasMap bool) (text string, lines []string) {
-	const advice = `To keep that, write the following lines; attune keyspace set '' level=LEVEL changes it, see docs/levels.md`
+	const advice = `To keep that, write the following lines; attune keyspace set '' level=LEVEL changes it, see docs/topics/levels.md`
 	declared, served := d.Table(), cluster.Find("").Level
 	switch overridden := d.LevelFrom != "" && d.Level.String() != served; {
 	case overridden && declared.Find("").Level == served:

@@ -1,5 +1,5 @@
 // Package top reports what applications do with the cache: the hottest and the largest keys, prefixes, clients, the
-// slowest commands, and whether more memory would help. docs/top.md describes it for operators.
+// slowest commands, and whether more memory would help. docs/topics/top.md describes it for operators.
 //
 // A [Monitor] has three sources:
 //

@@ -213,7 +213,7 @@ func TestSettingsThatNeedARestartReplacePods(t *testing.T) {
 	before, err := kubernetes.Render("shop", "cache", nil)
 	check(t, err)
 	reloaded, last := 0, len(before)-1
-	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|[^|]*\\| (yes)? \\|").FindAllStringSubmatch(read(t, "../../docs/settings.md"), -1) {
+	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|[^|]*\\| (yes)? \\|").FindAllStringSubmatch(read(t, "../../docs/reference/settings.md"), -1) {
 		after, err := kubernetes.Render("shop", "cache", values{"settings": values{row[1]: 1}})
 		if err != nil { // the chart manages it
 			continue

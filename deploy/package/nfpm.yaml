@@ -34,6 +34,9 @@ contents:
   - {src: "${SHARED}/README.md", dst: /usr/share/doc/attune/README.md, expand: true}
   - {src: "${SHARED}/CHANGELOG.md", dst: /usr/share/doc/attune/CHANGELOG.md, expand: true}
   - {src: "${SHARED}/docs/*.md", dst: /usr/share/doc/attune/docs/, expand: true}
+  - {src: "${SHARED}/docs/guide/*.md", dst: /usr/share/doc/attune/docs/guide/, expand: true}
+  - {src: "${SHARED}/docs/topics/*.md", dst: /usr/share/doc/attune/docs/topics/, expand: true}
+  - {src: "${SHARED}/docs/reference/*.md", dst: /usr/share/doc/attune/docs/reference/, expand: true}
   - {src: "${SHARED}/docs/design/*.md", dst: /usr/share/doc/attune/docs/design/, expand: true}
   - {src: "${SHARED}/COPYRIGHT", dst: /usr/share/doc/attune/copyright, expand: true}
   - {src: "${SHARED}/package/changelog.gz", dst: /usr/share/doc/attune/changelog.gz, expand: true, packager: deb}

@@ -58,7 +58,7 @@ func TestRelease(t *testing.T) {
 
 	t.Run("checked", func(t *testing.T) {
 		settings, _ := os.ReadFile(filepath.Join(files, "etc/attune/config.ini"))
-		for _, page := range regexp.MustCompile(`docs/[\w-]+\.md`).FindAllString(string(settings), -1) {
+		for _, page := range regexp.MustCompile(`docs/[\w/-]+\.md`).FindAllString(string(settings), -1) {
 			if _, err := os.Stat(filepath.Join(files, "usr/share/doc/attune", page)); err != nil {
 				t.Error("config.ini cites a page that is missing: ", err)
 			}
@@ -211,22 +211,24 @@ func install(t *testing.T, deb, files string) {
 
 	// The file for all machines, of which this is the only one. Root makes the secrets, and the service reads them.
 	alone := strings.NewReplacer("10.0.0.1,10.0.0.2,10.0.0.3", "127.0.0.7", "10.0.0.1", "127.0.0.7", "until attune ready;", "until attune ready || [ $((i+=1)) = 120 ];")
-	step := func(mark string) string { return alone.Replace(blockOf(t, "docs/install.md", "<!-- "+mark+" -->")) }
+	step := func(mark string) string {
+		return alone.Replace(blockOf(t, "docs/guide/install.md", "<!-- "+mark+" -->"))
+	}
 	run("cat /etc/attune/config.ini >/shipped; cat >>/etc/attune/config.ini <<END\n" + step("the file of all machines") + "END")
 	if shown := run(step("the secrets") + step("on each machine")); !strings.Contains(shown, "tls:127.0.0.7:8000") {
 		t.Errorf("attune show prints\n%s", shown)
 	}
 	want("systemctl reload attune; attune ready", "ready") // the image has no procps
-	run("echo s3cret | {\n" + blockOf(t, "docs/security.md", "adds a user") + "}")
+	run("echo s3cret | {\n" + blockOf(t, "docs/topics/security.md", "adds a user") + "}")
 	want(`echo s3cret >/shop.password
 		until attune set shop:k v --user shop --password-file /shop.password 2>/dev/null || [ $((i+=1)) = 60 ]; do sleep 1; done`, "STORED")
 	checkApplicationProxy(t, alone, run, want)
-	run("attune certs n1\n" + blockOf(t, "docs/security.md", "here on n1:") + blockOf(t, "docs/security.md", "Tokens control access:"))
+	run("attune certs n1\n" + blockOf(t, "docs/topics/security.md", "here on n1:") + blockOf(t, "docs/topics/security.md", "Tokens control access:"))
 	run("setpriv --reuid attune --regid attune --clear-groups attune serve --check --tls-dir /etc/attune/certs --admin-token-file /etc/attune/certs/token")
 	run("systemctl disable --now attune; cat /shipped >/etc/attune/config.ini; rm -r /etc/attune/certs /var/lib/attune/*")
 
 	// The cluster on one machine.
-	_, block, _ := strings.Cut(blockOf(t, "docs/install.md", "<!-- three controllers by package -->"), "\n") // the package is installed
+	_, block, _ := strings.Cut(blockOf(t, "docs/guide/install.md", "<!-- three controllers by package -->"), "\n") // the package is installed
 	run(block)
 	want("attune set greeting hello", "STORED")
 	run("systemctl restart attune@n2; until attune ready --admin 127.0.0.1:9092; do sleep 0.1; done")
@@ -240,10 +242,10 @@ func install(t *testing.T, deb, files string) {
 	want("systemctl stop attune-proxy 2>/dev/null; attune get greeting -s 127.0.0.1:11211", "hello")
 
 	// The manual's upgrade keeps changed settings, asks no question, and does not stop the controller.
-	manual, err := os.ReadFile(filepath.Join(root, "docs/upgrading.md"))
+	manual, err := os.ReadFile(filepath.Join(root, "docs/guide/upgrade.md"))
 	upgrade := regexp.MustCompile("`(dpkg [^`]*)FILE`").FindSubmatch(manual)
 	if upgrade == nil {
-		t.Fatal("docs/upgrading.md has no command for dpkg: ", err)
+		t.Fatal("docs/guide/upgrade.md has no command for dpkg: ", err)
 	}
 	run("sed -i 's/^#max-conns = .*/max-conns = 77/' /etc/attune/config.ini; " + string(upgrade[1]) + "/new.deb </dev/null")
 	want("sed -n '/^max-conns = /p' /etc/attune/config.ini", "max-conns = 77")
@@ -257,10 +259,10 @@ func install(t *testing.T, deb, files string) {
 	want("ls /etc/attune /var/lib/attune /var/log/attune 2>/dev/null || :; getent passwd attune || :", "/etc/attune:\nn0.ini\nn1.ini\nn2.ini\nproxy-shop.ini")
 }
 
-// checkApplicationProxy follows docs/add-application.md for a new application, in a cluster whose addresses the replacer gives.
+// checkApplicationProxy follows docs/topics/add-application.md for a new application, in a cluster whose addresses the replacer gives.
 func checkApplicationProxy(t *testing.T, addresses *strings.Replacer, run func(command string) string, want func(command, out string)) {
 	step := func(mark string) string {
-		block := addresses.Replace(blockOf(t, "docs/add-application.md", "<!-- "+mark+" -->"))
+		block := addresses.Replace(blockOf(t, "docs/topics/add-application.md", "<!-- "+mark+" -->"))
 		return regexp.MustCompile(`(?:warm-from|tls-dir) = .*\n|, tls:10\.[\d.:]+`).ReplaceAllString(block, "")
 	}
 	run("useradd --user-group shop; useradd --user-group wiki; cat >>/etc/attune/config.ini <<END\n" + step("its namespace") + "END")

@@ -1,4 +1,4 @@
-// The programs of docs/levels.md, against real clusters: calm ones, and ones with
+// The programs of docs/topics/levels.md, against real clusters: calm ones, and ones with
 // a slow or a cut link, where the weaker levels show what they do not promise.
 //
 //	go test -v ./docs/examples

@@ -51,7 +51,7 @@ func BenchmarkProxy(b *testing.B) {
 }
 
 // BenchmarkLookAside is BenchmarkProxy for an application that sets what it has missed, at full speed over full servers.
-// It prints a line for each cell of the table in docs/benchmarks.md.
+// It prints a line for each cell of the table in docs/reference/benchmarks.md.
 func BenchmarkLookAside(b *testing.B) {
 	for _, load := range []lookAside{
 		{name: "300B", meanSize: 300, keysPerGet: 16, cacheMiB: 64},

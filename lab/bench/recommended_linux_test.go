@@ -197,7 +197,7 @@ func startAttuneProxy(b *testing.B, args []string) (listen string, pid int) {
 	return listen, cmd.Process.Pid
 }
 
-// requireTLSAndLogin adds the security of docs/install.md to o, and returns the flags that the proxy then needs. The admin
+// requireTLSAndLogin adds the security of docs/guide/install.md to o, and returns the flags that the proxy then needs. The admin
 // address, which gets no load, stays without TLS for the testbed.
 func requireTLSAndLogin(b *testing.B, o *testbed.Options) (proxyArgs []string) {
 	const user, password = "ops", "0123456789abcdef"

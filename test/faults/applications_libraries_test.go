@@ -184,11 +184,11 @@ func readText(t *testing.T, path string) string {
 	return string(text)
 }
 
-// documented returns the configuration that docs/clients.md has for a proxy, with the addresses of the site.
+// documented returns the configuration that docs/topics/clients.md has for a proxy, with the addresses of the site.
 func (s *site) documented(proxy, front string) string {
-	block := regexp.MustCompile("(?s)```" + proxy + "\n(.*?)```").FindStringSubmatch(readText(s.t, "../../docs/clients.md"))
+	block := regexp.MustCompile("(?s)```" + proxy + "\n(.*?)```").FindStringSubmatch(readText(s.t, "../../docs/topics/clients.md"))
 	if block == nil {
-		s.t.Fatal("docs/clients.md has no configuration of ", proxy)
+		s.t.Fatal("docs/topics/clients.md has no configuration of ", proxy)
 	}
 	pairs := []string{"127.0.0.1:11211", front, "127.0.0.1:8080", front}
 	for _, limit := range []string{"timeout connect ", "_timeout "} {
@@ -303,8 +303,8 @@ func TestApplicationsHaveTheDocumentedSettings(t *testing.T) {
 		"Spy.java":                 `(\.?set\w+\(\d+\))+`,
 	} {
 		settings := regexp.MustCompile(pattern).FindString(words("testdata/applications/" + name))
-		if settings == "" || !strings.Contains(words("../../docs/clients.md"), settings) {
-			t.Errorf("docs/clients.md lacks the settings of %s: %q", name, settings)
+		if settings == "" || !strings.Contains(words("../../docs/topics/clients.md"), settings) {
+			t.Errorf("docs/topics/clients.md lacks the settings of %s: %q", name, settings)
 		}
 	}
 }

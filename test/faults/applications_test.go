@@ -44,7 +44,7 @@ var (
 	}
 )
 
-// TestApplications judges what real clients, with the settings of docs/clients.md, make of everyday events. With -v it
+// TestApplications judges what real clients, with the settings of docs/topics/clients.md, make of everyday events. With -v it
 // prints a table of their failed commands and stale sessions. If ATTUNE_TEST_BASELINE is "last", or the path of another
 // attune, it also prints the tables of the last release or of that program, which it does not judge.
 func TestApplications(t *testing.T) {
@@ -285,7 +285,7 @@ func (s *site) continueWithoutFirst() {
 	s.Nodes[0].Start()
 }
 
-// restartInTurn follows docs/operations.md.
+// restartInTurn follows docs/guide/operate.md.
 func (s *site) restartInTurn() {
 	for i, n := range s.Nodes {
 		if i > 0 {

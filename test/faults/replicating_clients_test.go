@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/test/attunetest"
 )
 
-// These tests hold what docs/clients.md says of clients that take each address for a separate cache.
+// These tests hold what docs/topics/clients.md says of clients that take each address for a separate cache.
 
 // runClient runs a script of testdata/replicating with the addresses of all controllers, and returns its output.
 func (s *stage) runClient(interpreter, script string) string {

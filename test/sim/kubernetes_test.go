@@ -29,9 +29,9 @@ import (
 // peersName is the headless Service of the chart, which has the address of each pod.
 const peersName = "cache-peers"
 
-// inKubernetesManual returns the first group of a pattern in docs/kubernetes.md.
+// inKubernetesManual returns the first group of a pattern in docs/topics/kubernetes.md.
 func (w *world) inKubernetesManual(pattern string) string {
-	page, err := docs.Pages.ReadFile("kubernetes.md")
+	page, err := docs.Pages.ReadFile("topics/kubernetes.md")
 	w.must(err)
 	found := regexp.MustCompile(pattern).FindSubmatch(page)
 	if found == nil {

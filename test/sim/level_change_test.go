@@ -11,7 +11,7 @@ import (
 
 const levelCommand = "attune keyspace set '' level="
 
-// An operator first edits the file, and then follows the advice and the steps of docs/levels.md.
+// An operator first edits the file, and then follows the advice and the steps of docs/topics/levels.md.
 func TestSimLevelChangesWithoutLoss(t *testing.T) {
 	for _, c := range []struct {
 		from, to consistency.Level

@@ -13,7 +13,7 @@ import (
 	"github.com/attunekv/attune/lab/history"
 )
 
-// The headings of docs/recipes.md.
+// The headings of docs/topics/recipes.md.
 const (
 	twoMachinesRecipe = "Exactly two machines"
 	regionsRecipe     = "Two or three regions"
@@ -21,7 +21,7 @@ const (
 )
 
 // recipe returns the cluster of a recipe.
-func recipe(heading string) shape { return planOfPage("recipes.md", heading).shape }
+func recipe(heading string) shape { return planOfPage("topics/recipes.md", heading).shape }
 
 func TestSimRecipeForTwoMachines(t *testing.T) {
 	simulate(t, recipe(twoMachinesRecipe), func(w *world) {

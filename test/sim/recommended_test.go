@@ -21,17 +21,17 @@ func recommendedClusters() []plan {
 	readme := func(level consistency.Level, servers int) plan {
 		return plan{advice: "README.md", shape: shape{level: level, controllers: 3, serversEach: servers}}
 	}
-	regions := planOfPage("recipes.md", regionsRecipe)
+	regions := planOfPage("topics/recipes.md", regionsRecipe)
 	regions.regionSize = 2
 	return []plan{
 		readme(linearizable, 0),
 		readme(linearizable, 1),
 		readme(eventual, 0),
 		readme(eventual, 1),
-		planOfPage("install.md", "On three machines"),
-		planOfPage("recipes.md", twoMachinesRecipe),
+		planOfPage("guide/install.md", "On three machines"),
+		planOfPage("topics/recipes.md", twoMachinesRecipe),
 		regions,
-		planOfPage("recipes.md", sessionsRecipe),
+		planOfPage("topics/recipes.md", sessionsRecipe),
 	}
 }
 

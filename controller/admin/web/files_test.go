@@ -11,7 +11,7 @@ import (
 )
 
 func TestWebFiles(t *testing.T) {
-	guide, err := os.ReadFile("../../../docs/alerts.md")
+	guide, err := os.ReadFile("../../../docs/reference/alerts.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func TestWebFiles(t *testing.T) {
 		if got := resp.Header.Get("Content-Security-Policy"); got != policy || strings.Contains(got, "unsafe") {
 			t.Errorf("GET %s: policy %q", path, got)
 		}
-		body = strings.ReplaceAll(body, "https://github.com/attunekv/attune/blob/HEAD/docs/alerts.md#alert-", "") // a link
+		body = strings.ReplaceAll(body, "https://github.com/attunekv/attune/blob/HEAD/docs/reference/alerts.md#alert-", "") // a link
 		for _, help := range regexp.MustCompile(`help: "([^"]+)"`).FindAllStringSubmatch(body, -1) {
 			if !strings.Contains(string(guide), "## alert-"+help[1]+"\n") {
 				t.Errorf("%s links to alert-%s, which the guide does not have", path, help[1])

@@ -1,5 +1,5 @@
 # The values of the chart, which are also the spec of the resource Attune. The manual is
-# https://github.com/attunekv/attune/blob/HEAD/docs/kubernetes.md
+# https://github.com/attunekv/attune/blob/HEAD/docs/topics/kubernetes.md
 # "Fixed" values cannot be changed once the cluster exists.
 
 # The image, which must include the operator, and its tag.
@@ -33,7 +33,7 @@ storageClass: ""
 temporaryVolume: false
 
 # Further ports for clients, each with keys of its own, such as {shop: 11212, logins: 11213}. The Service
-# calls them memcache-shop and memcache-logins. A change replaces the pods. See docs/namespaces.md.
+# calls them memcache-shop and memcache-logins. A change replaces the pods. See docs/topics/namespaces.md.
 namespaces: {}
 
 # Further settings of attune, such as max-item-size: 4MiB. Pods are replaced only for those that

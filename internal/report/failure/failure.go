@@ -1,6 +1,6 @@
 // Package failure is the catalogue of the errors that clients get as SERVER_ERROR. Each says whether the command may
 // have been executed. The Go client uses the catalogue to decide whether to retry, the simulation checks the server
-// against it, and the list in docs/errors.md is generated from it.
+// against it, and the list in docs/reference/errors.md is generated from it.
 //
 // Errors travel between controllers, and to clients, as text. So an entry is recognized as a prefix of the text, and a
 // prefix never changes once it has been released.

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the list of errors in docs/errors.md anew")
+var rewrite = flag.Bool("rewrite", false, "write the list of errors in docs/reference/errors.md anew")
 
 func TestOutcomeOf(t *testing.T) {
 	for text, want := range map[string]Outcome{
@@ -43,7 +43,7 @@ func TestNoEntryHidesAnUnknownOutcome(t *testing.T) {
 }
 
 func TestListInTheDocs(t *testing.T) {
-	const page, head = "../../../docs/errors.md", "| `SERVER_ERROR` ... | executed | the Go client tries another controller |\n|---|---|---|\n"
+	const page, head = "../../../docs/reference/errors.md", "| `SERVER_ERROR` ... | executed | the Go client tries another controller |\n|---|---|---|\n"
 	columns := map[Outcome]string{NotExecuted: "no | yes", Refused: "no | for a read", Unknown: "perhaps | for a read"}
 	var rows strings.Builder
 	for _, f := range catalogue {
@@ -67,7 +67,7 @@ func TestListInTheDocs(t *testing.T) {
 
 // Programs retry a write after the beginnings that the manual names.
 func TestRuleInTheDocs(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/levels.md")
+	page, err := os.ReadFile("../../../docs/topics/levels.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -57,14 +57,14 @@ func (s *judgement) adviseLeave(absent []string) {
 // the other side of a partition.
 func (s *judgement) adviseRecover() {
 	const condition = "Only if the missing voters are gone for good with their data, give up the writes that only they have"
-	const guide = `See "Quorum lost" in docs/failures.md.`
+	const guide = `See "Quorum lost" in docs/topics/failures.md.`
 	survivor := s.Own.Member(s.LongestLog)
 	switch {
 	case s.Own.Sharded: // the command finds the best replica of each shard
 		survivor = s.Own.Member(s.Own.Name)
 		s.addNext(fmt.Sprintf("%s: run the command below on the machine of %s. %s", condition, s.Own.Name, guide))
 	case survivor == nil:
-		s.addNext(`If the missing voters cannot return with their data, see "Quorum lost" in docs/failures.md.`)
+		s.addNext(`If the missing voters cannot return with their data, see "Quorum lost" in docs/topics/failures.md.`)
 	default:
 		s.addNext(fmt.Sprintf("%s: continue with %s, which knows the most writes of the controllers that %s reaches.", condition, survivor.Name, s.Own.Name))
 		s.addNext(fmt.Sprintf("To do so, run the command below on the machine of %s. Then restart each other controller without the files of its data-dir. %s", survivor.Name, guide))

@@ -12,7 +12,7 @@ import (
 type Answer struct {
 	Kind    Kind   `json:"kind"`
 	Text    string `json:"text"`
-	Runbook string `json:"help,omitempty"` // the alert in docs/alerts.md that says what to do
+	Runbook string `json:"help,omitempty"` // the alert in docs/reference/alerts.md that says what to do
 }
 
 // Kind says how good an [Answer] is.

@@ -160,7 +160,7 @@ func (s *judgement) diagnoseShards(failed []string) {
 		d.Problems = append(d.Problems, s.ofShards(unavailable, "is", "are")+" not served")
 		d.Data = append(d.Data, "Commands for the keys of a shard that is not served end in SERVER_ERROR.")
 		s.advise("When enough controllers are back", "shard-unavailable",
-			`A shard is served again when enough of its controllers are back. If they cannot return, see "Failures" in docs/sharding.md.`)
+			`A shard is served again when enough of its controllers are back. If they cannot return, see "Failures" in docs/topics/sharding.md.`)
 	} else if short > 0 {
 		s.noteServed("All keys are served.")
 	} else if len(failed) > 0 {

@@ -100,7 +100,7 @@ func checkAnswers(t *testing.T, s Verdict) {
 	if s.Status != "ok" && s.Repair.Kind == Good {
 		t.Errorf("nothing is to be repaired: %+v", s)
 	}
-	guide, err := os.ReadFile("../../../docs/alerts.md")
+	guide, err := os.ReadFile("../../../docs/reference/alerts.md")
 	for _, a := range []Answer{s.Served, s.Repair} {
 		if a.Runbook != "" && !strings.Contains(string(guide), "## alert-"+a.Runbook+"\n") {
 			t.Errorf("there is no runbook %s: %v", a.Runbook, err)

@@ -113,12 +113,12 @@ func (s *judgement) diagnoseTroubles() {
 	}
 	if at, _ := s.troubled(status.Diverged); len(at) > 0 {
 		d.Problems = append(d.Problems, "committed changes did not apply at "+strings.Join(at, ", "))
-		s.advise("Not by itself", "refused-changes", "That is a bug: see alert-refused-changes in docs/alerts.md.")
+		s.advise("Not by itself", "refused-changes", "That is a bug: see alert-refused-changes in docs/reference/alerts.md.")
 	}
 	s.diagnoseBehind()
 	if at, _ := s.troubled(status.CommandsFail); len(at) > 0 && len(d.Problems) == 0 { // otherwise the cause is known
 		d.Problems = append(d.Problems, "commands fail with SERVER_ERROR at "+strings.Join(at, ", "))
 		s.advise("When you remove the cause", "commands-fail",
-			"The errors that clients get have the reason: see docs/failures.md.")
+			"The errors that clients get have the reason: see docs/topics/failures.md.")
 	}
 }

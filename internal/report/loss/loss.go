@@ -1,4 +1,4 @@
-// Package loss names the ways in which acknowledged writes can be lost. docs/failures.md has a row for each.
+// Package loss names the ways in which acknowledged writes can be lost. docs/topics/failures.md has a row for each.
 //
 // The code that notices one logs a warning or an error with the [Cause.Field]. A [Counter] counts these lines for the
 // metrics, so that log and metrics always agree.

@@ -24,7 +24,7 @@ func TestReportsCountEvenIfTheLogDropsThem(t *testing.T) {
 }
 
 func TestEachCauseIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/failures.md")
+	page, err := os.ReadFile("../../../docs/topics/failures.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,7 +22,7 @@ func TestOf(t *testing.T) {
 func TestChartAndManualHaveTheNumber(t *testing.T) {
 	for path, want := range map[string]string{
 		"deploy/kubernetes/chart/Chart.yaml": "\nversion: " + Number + "\nappVersion: " + Number + "\n",
-		"docs/upgrading.md":                  "This is release " + Number + ".",
+		"docs/guide/upgrade.md":              "This is release " + Number + ".",
 	} {
 		if text, err := os.ReadFile("../../../" + path); !strings.Contains(string(text), want) {
 			t.Errorf("%s lacks %q: %v", path, want, err)

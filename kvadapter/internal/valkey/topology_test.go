@@ -23,13 +23,13 @@ import (
 // file with its password.
 func addDocumentedUser(t *testing.T, v *testbed.Valkey, name, password string) (file string) {
 	t.Helper()
-	manual, err := os.ReadFile("../../../docs/backends.md")
+	manual, err := os.ReadFile("../../../docs/topics/backends.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	command := regexp.MustCompile(`(?m)^ACL SETUSER ` + name + ` .*$`).Find(manual)
 	if command == nil {
-		t.Fatalf("docs/backends.md has no user %s", name)
+		t.Fatalf("docs/topics/backends.md has no user %s", name)
 	}
 	kvtest.Say(t, v, "%s", strings.Replace(string(command), "PASSWORD", password, 1))
 	file = filepath.Join(t.TempDir(), "password")

@@ -258,7 +258,7 @@ func TestValkeyPassword(t *testing.T) {
 		t.Fatal(err)
 	}
 	kvtest.MustPut(t, b, "k", kvtest.Record(1, "v"))
-	// The user has the commands that docs/backends.md lists.
+	// The user has the commands that docs/topics/backends.md lists.
 	kvtest.MustGet(t, b, "k", kvtest.Record(1, "v"))
 	keeper := b.(kvadapter.Expirer)
 	listed := 0

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Puts three full controllers under a load, and prints their peak resident memory beside the formula of
-# docs/sizing.md. Each row has a new cluster. Linux only.
+# docs/topics/sizing.md. Each row has a new cluster. Linux only.
 #
 #   memory.sh                                          all loads, both engines, with one shard and with 16
 #   SYSTEMS=causal:1 LOADS="pause join" MEMORY=32 memory.sh

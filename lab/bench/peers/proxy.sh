@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What attune proxy costs: see docs/benchmarks.md. It prints two tables.
+# What attune proxy costs: see docs/reference/benchmarks.md. It prints two tables.
 #
 #   1. The CPU of the proxy alone, beside haproxy and memcached's proxy, all in front of one controller.
 #   2. The CPU that PROXIES idle proxies cost one controller, without and with TLS. A proxy that is busy costs no more than

@@ -2,7 +2,7 @@
 // `attune serve` ([Settings]) or `attune proxy` ([Proxy]).
 //
 // table.go describes each setting of a controller once: its key, default, help text and parser. The flags, config.ini
-// and the table in docs/settings.md are all made from it. proxy.go has the same for the proxy.
+// and the table in docs/reference/settings.md are all made from it. proxy.go has the same for the proxy.
 //
 // # The path of one setting
 //

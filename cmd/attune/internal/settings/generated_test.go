@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the settings of the code into config.ini and docs/settings.md")
+var rewrite = flag.Bool("rewrite", false, "write the settings of the code into config.ini and docs/reference/settings.md")
 
 // requireGenerated compares the part of a file between two marks with want, or replaces it.
 func requireGenerated(t *testing.T, path, begin, end, want string) {
@@ -42,7 +42,7 @@ func TestGeneratedTableOfSettings(t *testing.T) {
 		}
 		fmt.Fprintf(&want, "| `%s` | %s | %s | %s |\n", st.key, value, reloads, st.usage)
 	}
-	requireGenerated(t, "../../../../docs/settings.md", "<!-- settings -->\n", "<!-- end of settings -->\n", want.String())
+	requireGenerated(t, "../../../../docs/reference/settings.md", "<!-- settings -->\n", "<!-- end of settings -->\n", want.String())
 }
 
 func TestGeneratedConfigFile(t *testing.T) {

@@ -95,4 +95,4 @@ export const marks = { good: "✓", fair: "!", bad: "✕", faint: "–" };
 export const marked = (kind, word) => element("strong", { class: kind }, `${marks[kind]}\u00a0${word}`);
 
 // guide links to the runbook of an alert.
-export const guide = (alert) => element("a", { href: `https://github.com/attunekv/attune/blob/HEAD/docs/alerts.md#alert-${alert}` }, "What to do");
+export const guide = (alert) => element("a", { href: `https://github.com/attunekv/attune/blob/HEAD/docs/reference/alerts.md#alert-${alert}` }, "What to do");
