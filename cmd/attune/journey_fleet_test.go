@@ -18,7 +18,7 @@ import (
 	"github.com/attunekv/attune/test/attunetest"
 )
 
-// fleetJourney is three machines, and room for a fourth, with the first config.ini of from-memcached.md.
+// fleetJourney is three machines, and room for a fourth, with the first config.ini of in-place.md.
 type fleetJourney struct {
 	*stage
 	t       *testing.T
@@ -78,7 +78,7 @@ func (f *fleetJourney) page(name string) string {
 
 func newFleetJourney(t *testing.T) *fleetJourney {
 	f := &fleetJourney{stage: newStage(t), t: t}
-	config := regexp.MustCompile("(?s)```ini\n(.*?)```").FindStringSubmatch(f.page("from-memcached.md"))[1]
+	config := regexp.MustCompile("(?s)```ini\n(.*?)```").FindStringSubmatch(f.page("in-place.md"))[1]
 	attunetest.WriteFile(t, filepath.Join(f.dir, "config.ini"), []byte(config))
 	hashing, err := clienthash.Parse(regexp.MustCompile(`memcached://\S+`).FindString(config))
 	if err != nil {
@@ -132,7 +132,7 @@ func TestFullFleetGrowsAndGetsAKeyspace(t *testing.T) {
 func TestFleetIsReplacedAndComesBack(t *testing.T) {
 	t.Parallel()
 	f := newFleetJourney(t)
-	page := f.page("from-memcached.md")
+	page := f.page("in-place.md")
 	_, steps, _ := strings.Cut(page, "### One server at a time")
 	commands := regexp.MustCompile("`attune (.*?)`").FindAllStringSubmatch(steps, 3)
 	first, usual, show := commands[0][1], commands[1][1], commands[2][1]

@@ -177,7 +177,7 @@ func TestSimOneControllerServesAfterAllWereKilled(t *testing.T) {
 	})
 }
 
-// The steps of from-memcached.md: no server that was replaced loses an item.
+// The steps of in-place.md: no server that was replaced loses an item.
 func TestSimFleetIsReplacedOneByOne(t *testing.T) {
 	for level, replicas := range map[consistency.Level]int{eventual: 2, linearizable: 3} {
 		t.Run(level.String(), func(t *testing.T) {
