@@ -30,7 +30,7 @@ type command struct {
 
 // kind has what the failure of a command depends on.
 type kind struct {
-	asMiss  bool // it is a key of a quiet multi-get, whose client must see no error: see docs/topics/clients.md
+	asMiss  bool // it is a key of a quiet multi-get, whose client must see no error: see docs/reference/protocol.md
 	version bool
 	// confirms is set if the client takes its response for a confirmation of the earlier writes with noreply.
 	confirms bool
