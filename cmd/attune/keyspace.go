@@ -41,7 +41,7 @@ Without a subcommand, this command prints the keyspaces of the cluster.`,
 		Long: `Set adds the keyspace for PREFIX, or changes its options, while clients keep working. The options
 are level, backend, shards, replicas, memory, eviction, ttl, max-ttl, max-item-size, read-only,
 flush-all, client-hashing, max-staleness, when-behind and fallback. An empty value, as in ttl=,
-restores the default. docs/topics/sharding.md explains each option.
+restores the default. docs/topics/keyspaces.md explains each option.
 
 If you add a keyspace, or change its level, backend, client-hashing or number of shards, its items
 are copied to new shards, at repair-rate. A full cache first evicts its coldest items to make room

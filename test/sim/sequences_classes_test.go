@@ -101,7 +101,7 @@ var anomalies = []anomaly{
 		},
 	},
 	{
-		name: "An incr is lost to the other owner", page: "topics/levels.md",
+		name: "An incr is lost to the other owner", page: "topics/eventual.md",
 		sentence: "One of the results is discarded later, and a `touch` at one owner can discard an `incr` at the other.",
 		fits: func(r result, first, later int) bool {
 			return r.final != noValue && r.is(first, "incr") && !r.counts(first) && r.is(later, "touch", "incr")
