@@ -157,8 +157,8 @@ func (r *release) shared(targets []string) error {
 	changes := fmt.Sprintf("attune (%s) unstable; urgency=medium\n\n  * https://github.com/attunekv/attune/releases/tag/%s\n\n -- %s  %s\n",
 		r.version, r.tag, maintainer, r.made.Format(time.RFC1123Z))
 	files := map[string][]byte{"COPYRIGHT": append(header, notices...), "config.ini": config, "proxy.ini": proxyConfig, "package/changelog.gz": compress([]byte(changes))}
-	pages, _ := filepath.Glob("docs/*/*.md") // the pattern is valid
-	for _, page := range append(pages, "docs/design.md", "README.md", "CHANGELOG.md") {
+	manual, _ := filepath.Glob("docs/*/*.md") // the pattern is valid
+	for _, page := range append(manual, "docs/design.md", "README.md", "CHANGELOG.md") {
 		files[filepath.ToSlash(page)], err = os.ReadFile(page)
 		if err != nil {
 			return err
