@@ -2,6 +2,5 @@
 // of code and of log lines, the links and names in the manual, the build on other systems, and the Makefile's check of
 // the Go release.
 //
-// For example, a new package fails TestImportsGoDownOnly until the table in imports_test.go says what it may import.
-// It then fails TestDesignPageDrawsThePackages until the tree in docs/design.md has a line for it.
+// For example, TestImportsGoDownOnly fails if the replica imports an engine, which lies in the layer above it.
 package lint

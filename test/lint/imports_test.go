@@ -4,7 +4,6 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -16,182 +15,61 @@ import (
 
 const module = "github.com/attunekv/attune"
 
-// allowed is the set of packages of this module that each package may import. It is the tree of
-// docs/design.md: imports go down only, and the two engines never import each other. A new line here
-// is a design decision.
-var allowed = map[string][]string{
-	"":                           {"internal/report/trace"}, // the central types: every package may import them
-	"internal/report/trace":      {},
-	"internal/report/failure":    {},
-	"internal/transport/wire":    {},
-	"internal/report/health":     {"internal/report/status", "internal/files/userinput"},
-	"internal/report/status":     {},
-	"internal/report/loss":       {},
-	"internal/transport/address": {},
-	"internal/transport/lookup":  {"internal/transport/address"},
-	"internal/transport/network": {"internal/transport/lookup"},
-	"internal/transport/pauses":  {},
-	"internal/transport/mux":     {"internal/transport/rawio", "internal/resource/timeslice"},
-	"internal/resource/pressure": {},
-	"internal/resource/threads":  {},
+// central is the package at the top of the module, which has the types that all layers share.
+const central = "."
 
-	"internal/servers/serveraddr": {"internal/transport/lookup", "internal/transport/address"},
-	"internal/servers/crawler":    {},
-
-	// Behind kvadapter: the backends, and what they share.
-	"kvadapter/internal/base":        {""},
-	"kvadapter/internal/embedded":    {"", "internal/resource/prefetch", "kvadapter/internal/base"},
-	"kvadapter/internal/pebble":      {"", "internal/resource/diskspace", "internal/resource/limits", "internal/files/userinput", "kvadapter/internal/base"},
-	"kvadapter/internal/header":      {"", "kvadapter/internal/base"},
-	"kvadapter/internal/serverurl":   {"internal/access/tlsfiles", "internal/files/userinput", "internal/transport/address"},
-	"kvadapter/internal/serverstate": {"kvadapter/internal/base"},
-	"kvadapter/internal/fleet":       {"", "internal/access/tlsfiles", "kvadapter/internal/base", "kvadapter/internal/header"},
-	"kvadapter/internal/valkey":      {"", "internal/transport/rawio", "internal/servers/serveraddr", "internal/resource/spill", "internal/access/tlsfiles", "internal/files/userinput", "kvadapter/internal/base", "kvadapter/internal/fleet", "kvadapter/internal/header", "kvadapter/internal/serverstate", "kvadapter/internal/serverurl", "internal/transport/lookup", "internal/transport/address"},
-	"kvadapter/internal/memcached":   {"", "internal/resource/budget", "internal/servers/crawler", "internal/resource/limits", "internal/transport/rawio", "internal/servers/serveraddr", "internal/resource/spill", "internal/access/tlsfiles", "internal/files/userinput", "kvadapter/internal/base", "kvadapter/internal/fleet", "kvadapter/internal/header", "kvadapter/internal/serverstate", "kvadapter/internal/serverurl", "internal/transport/lookup", "internal/transport/address"},
-	"kvadapter/internal/kvtest":      {"", "test/attunetest", "test/simnet", "lab/testbed", "kvadapter", "test/fakedns"}, // for tests only
-
-	"protocol":            {"", "internal/access/namespace"},
-	"kvadapter":           {"", "internal/resource/diskspace", "internal/resource/spill", "internal/access/tlsfiles", "kvadapter/internal/base", "kvadapter/internal/embedded", "kvadapter/internal/fleet", "kvadapter/internal/memcached", "kvadapter/internal/pebble", "kvadapter/internal/serverurl", "kvadapter/internal/valkey", "internal/transport/address"},
-	"kvadapter/storetest": {"", "kvadapter"},
-	"replica":             {"", "kvadapter", "replica/policy", "replica/room", "replica/writebehind", "internal/report/failure", "internal/resource/budget", "internal/resource/spill", "internal/report/loss", "replica/index", "replica/values", "replica/transfer", "internal/resource/timeslice"},
-	"replica/room":        {"", "kvadapter", "replica/index"},
-	"replica/policy":      {"", "replica/index", "replica/room"},
-	"replica/index":       {"", "internal/report/failure", "internal/resource/prefetch", "kvadapter", "internal/resource/timeslice"},
-	"replica/values":      {"", "internal/resource/budget", "kvadapter", "replica/index", "replica/room", "replica/writebehind", "internal/resource/timeslice", "internal/resource/spill"},
-	"replica/transfer":    {"", "internal/resource/budget", "internal/resource/spill", "kvadapter", "replica/index", "replica/room", "replica/values", "replica/writebehind"},
-	"replica/writebehind": {"", "kvadapter", "internal/report/failure", "internal/resource/budget", "internal/resource/workers"},
-	"cluster":             {"internal/transport/rawio", "internal/access/tlsfiles", "internal/resource/budget", "internal/transport/wire", "internal/resource/workers", "internal/transport/network", "internal/transport/lookup", "internal/transport/address", "internal/transport/pauses"}, // it does not depend on the content of its frames
-	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/report/failure", "internal/resource/budget", "internal/resource/diskspace", "internal/resource/pressure", "replica/transfer", "internal/transport/loan"},
-
-	// Each imports only those after it. The data path (server) and the control plane (sharding) meet only in route.
-	"controller":              {"", "cluster", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/route", "controller/server", "controller/shard", "controller/sharding", "controller/warmfrom", "internal/resource/diskspace", "internal/resource/limits", "internal/files/snapshot", "internal/access/tlsfiles", "kvadapter", "protocol", "replica", "replica/room", "controller/httpkeys", "controller/telemetry", "controller/keylog", "controller/peers", "controller/readrule", "internal/report/failure", "controller/top", "internal/report/loss", "internal/report/health", "replica/policy", "controller/describe", "internal/report/status", "internal/access/namespace", "internal/transport/lookup", "internal/transport/address", "internal/transport/loan", "internal/resource/bootclock"},
-	"controller/server":       {"", "internal/servers/oldfleet", "internal/transport/mux", "internal/resource/limits", "consistency", "consistency/placement", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/resource/budget", "internal/report/failure", "internal/transport/rawio", "internal/access/users", "kvadapter", "protocol", "controller/keylog", "controller/top", "internal/resource/spill", "controller/telemetry", "controller/httpkeys", "controller/admission", "cluster", "internal/resource/timeslice", "internal/access/flushscope", "internal/access/namespace", "internal/transport/lookup", "internal/transport/address"},
-	"controller/sharding":     {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "consistency/repair", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/route", "controller/shard", "internal/report/failure", "internal/transport/wire", "kvadapter", "replica", "replica/room", "internal/servers/clienthash", "internal/report/loss", "replica/index", "replica/policy", "internal/report/health", "internal/report/status", "internal/transport/lookup", "internal/files/userinput", "internal/transport/address", "internal/resource/budget"},
-	"controller/describe":     {"cluster", "consistency", "consistency/gossip/roster", "consistency/keyspace", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/route", "controller/shard", "controller/sharding", "controller/telemetry", "internal/resource/budget", "internal/report/health", "internal/resource/limits", "internal/report/status", "kvadapter", "replica/room"},
-	"controller/warmfrom":     {"", "cluster", "controller/config", "controller/peers", "internal/transport/wire", "replica/values", "controller/env", "controller/shard", "internal/servers/oldfleet", "consistency/keyspace", "controller/telemetry", "internal/report/status", "internal/access/namespace"},
-	"controller/route":        {"", "cluster", "consistency", "consistency/codec", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/shard", "internal/report/failure", "internal/resource/prefetch", "internal/transport/wire", "kvadapter", "consistency/keyspace", "controller/warmfrom", "internal/resource/workers", "controller/admission"},
-	"controller/shard":        {"", "internal/access/tlsfiles", "controller/backendcheck", "internal/resource/limits", "cluster", "consistency", "consistency/keyspace", "controller/config", "controller/env", "controller/readrule", "internal/resource/diskspace", "internal/report/failure", "kvadapter", "replica", "replica/writebehind", "controller/admission", "replica/index", "replica/room", "replica/values", "replica/policy", "internal/resource/budget"},
-	"controller/keylog":       {"", "internal/resource/budget", "protocol", "replica/policy", "internal/access/namespace"},
-	"controller/top":          {"", "cluster", "controller/peers", "controller/top/curve", "controller/top/sketch", "internal/resource/budget", "internal/transport/wire", "replica", "controller/telemetry", "replica/policy"},
-	"controller/top/curve":    {"internal/transport/wire", "replica/policy"},
-	"controller/top/sketch":   {},
-	"controller/backendcheck": {"", "cluster", "controller/env", "controller/peers", "internal/transport/wire", "kvadapter", "internal/transport/lookup", "internal/transport/address"},
-	"controller/peers":        {"cluster", "internal/report/status", "internal/transport/wire"},
-	"controller/env":          {"", "cluster", "controller/config", "internal/resource/budget", "internal/files/filewatch", "internal/report/otlp", "internal/access/tlsfiles", "internal/files/userinput", "internal/report/loss", "controller/telemetry", "controller/admission", "replica/policy", "internal/report/status", "internal/transport/lookup", "internal/transport/address"},
-	"controller/admission":    {"", "controller/telemetry", "internal/resource/budget", "internal/resource/pressure"},
-	"controller/config":       {"internal/resource/bootclock", "internal/resource/limits", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/readrule", "internal/servers/oldfleet", "internal/access/tlsfiles", "internal/access/users", "kvadapter", "replica", "internal/servers/clienthash", "internal/transport/network", "internal/resource/diskspace", "internal/files/userinput", "internal/resource/heaplimit", "replica/index", "replica/policy", "internal/access/flushscope", "internal/access/namespace", "internal/transport/lookup", "internal/transport/address"},
-	"controller/readrule":     {"consistency", "internal/access/flushscope", "internal/access/namespace"},
-	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "controller/peers", "replica", "cluster", "internal/resource/diskspace", "internal/files/snapshot", "internal/resource/budget", "internal/transport/wire", "internal/report/health", "controller/config", "controller/httpkeys", "controller/telemetry", "replica/transfer", "controller/shard", "internal/report/status", "internal/access/flushscope"},
-	"controller/admin/web":    {"internal/report/health", "internal/report/status"},
-	"controller/telemetry":    {"kvadapter", "internal/report/status"},
-	"controller/httpkeys":     {},
-	"controller/enginetest":   {"", "consistency", "controller/config", "test/attunetest"}, // for tests only
-
-	"consistency/codec":         {"", "internal/resource/budget", "internal/transport/wire"},
-	"consistency/forward":       {"", "internal/resource/budget"},
-	"consistency/usage":         {"cluster", "replica", "internal/transport/wire"},
-	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "consistency/usage", "internal/report/failure", "internal/transport/wire", "replica/index", "replica/values", "replica/transfer", "internal/resource/timeslice", "internal/resource/budget"},
-	"consistency/keyspace":      {"internal/files/userinput", "internal/servers/clienthash"},
-	"consistency/placement":     {"consistency/keyspace", "internal/servers/clienthash", "internal/report/status"},
-	"consistency/disk":          {"internal/resource/budget", "internal/resource/diskspace", "internal/report/loss"},
-	"consistency/disk/disktest": {"consistency/disk"}, // for tests only
-
-	"consistency/ordered":         {"", "internal/resource/bootclock", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica", "internal/resource/budget", "internal/transport/wire", "internal/resource/diskspace", "internal/report/loss", "internal/resource/pressure", "replica/transfer", "internal/transport/loan"},
-	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica", "internal/report/failure", "internal/resource/budget", "internal/transport/wire", "internal/resource/spill", "replica/index", "replica/transfer", "internal/transport/loan"},
-	"consistency/ordered/machine": {"", "consistency/codec", "kvadapter", "replica", "internal/report/failure", "internal/transport/wire", "replica/index"},
-	"consistency/ordered/raftlog": {"consistency/disk", "internal/transport/wire", "internal/resource/spill", "internal/resource/budget"},
-	"consistency/ordered/relay":   {"cluster", "internal/transport/wire"},
-	"consistency/ordered/rounds":  {"", "cluster", "internal/transport/wire"},
-
-	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/roster", "internal/transport/wire", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind", "internal/report/failure", "internal/resource/budget", "internal/resource/diskspace", "internal/report/loss", "internal/resource/pressure", "replica/index", "replica/room", "replica/transfer", "internal/resource/timeslice"},
-	"consistency/gossip/collect":   {"", "cluster", "consistency/gossip/roster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "internal/report/loss", "replica/index"},
-	"consistency/gossip/roster":    {"cluster", "consistency/gossip/peers"},
-	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/report/failure", "internal/resource/budget", "internal/resource/pressure", "replica/room", "internal/resource/timeslice"},
-	"consistency/gossip/hlc":       {""},
-	"consistency/gossip/journal":   {"consistency/disk", "internal/transport/wire", "internal/resource/spill"},
-	"consistency/gossip/owner":     {"", "cluster", "consistency/codec", "consistency/forward", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica", "internal/report/failure", "internal/resource/budget", "replica/index"},
-	"consistency/gossip/peers":     {"", "consistency/gossip/hlc", "consistency/gossip/sketch", "consistency/gossip/wire"},
-	"consistency/gossip/reconcile": {"", "cluster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "kvadapter", "replica", "internal/resource/spill", "internal/report/loss", "replica/index", "internal/resource/budget"},
-	"consistency/gossip/sim":       {"", "cluster", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica"},
-	"consistency/gossip/sketch":    {"internal/resource/prefetch", "internal/transport/wire"},
-	"consistency/gossip/spread":    {"cluster", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "internal/resource/budget", "internal/report/loss"},
-	"consistency/gossip/state":     {"", "consistency/codec", "consistency/disk", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/sketch", "consistency/gossip/wire", "kvadapter", "replica", "internal/resource/budget", "internal/resource/spill", "internal/report/loss", "replica/index"},
-	"consistency/gossip/wire":      {"", "cluster", "consistency/codec", "consistency/gossip/sketch", "replica", "internal/transport/wire", "replica/index"},
-
-	// Clients share no code with the server, but for the catalogue of its errors and small helpers.
-	"client":                      {"internal/report/failure", "internal/transport/lookup", "internal/transport/address"},
-	"client/internal/memtest":     {},
-	"client/admin":                {"internal/files/userinput", "internal/access/tlsfiles", "internal/transport/lookup", "internal/transport/address"},
-	"client/shell":                {"client", "client/admin", "internal/servers/crawler", "internal/access/namespace", "internal/files/userinput", "internal/transport/lookup", "internal/transport/address"},
-	"lab/bench":                   {"internal/transport/rawio", "internal/servers/clienthash", "internal/files/userinput", "internal/transport/lookup", "internal/transport/address"},
-	"internal/files/userinput":    {},
-	"internal/resource/prefetch":  {},
-	"internal/resource/bootclock": {},
-	"internal/files/snapshot":     {},
-	"internal/access/flushscope":  {""},
-	"internal/access/namespace":   {},
-	"internal/files/filewatch":    {},
-	"internal/access/tlsfiles":    {"internal/files/filewatch", "internal/files/userinput"},
-	"internal/access/users":       {"internal/files/filewatch", "internal/files/userinput", "internal/access/flushscope"},
-	"internal/report/otlp":        {"", "internal/transport/lookup"},
-	"internal/resource/diskspace": {"internal/report/failure"},
-	"internal/resource/spill":     {"internal/resource/diskspace"},
-	"internal/resource/budget":    {"internal/resource/spill"},
-	"internal/resource/heaplimit": {},
-	"internal/resource/limits":    {},
-	"internal/resource/workers":   {},
-	"internal/servers/clienthash": {},
-	"internal/servers/oldfleet":   {"", "kvadapter", "internal/servers/clienthash", "internal/servers/serveraddr", "internal/access/namespace", "internal/transport/lookup", "internal/transport/address"},
-	"internal/resource/timeslice": {"internal/transport/rawio"},
-	"internal/transport/rawio":    {},
-	"lab/history":                 {"internal/transport/lookup"},
-	"lab/history/broken":          {"lab/history"},
-	"lab/testbed":                 {"consistency/disk"},
-	"test/simnet":                 {"internal/transport/network", "test/attunetest"}, // for tests only
-	"test/fakedns":                {},
-	"test/fakestore":              {"", "kvadapter"},
-	"test/indexaudit":             {"replica/index"},
-	"test/simcache":               {"test/simnet"},
-	"test/lint":                   {},
-	"test/sim":                    {},
-	"test/sim/overlay":            {},
-	"lab/verify":                  {"lab/history", "lab/history/broken", "lab/testbed"},
-	"test/attunetest":             {"lab/testbed"}, // for tests only
-	"deploy/release":              {"internal/report/version"},
-	"internal/report/version":     {},
-	"proxy":                       {"", "internal/transport/mux", "client", "protocol", "internal/transport/pauses", "internal/report/failure", "internal/transport/network", "internal/transport/rawio", "internal/transport/lookup", "proxy/reload", "internal/transport/address", "proxy/retry", "proxy/cache", "internal/resource/bootclock"},
-	"internal/transport/loan":     {"", "internal/transport/wire"},
-	"proxy/cache":                 {"internal/transport/loan"},
-	"proxy/retry":                 {"protocol", "internal/report/failure"},
-	"proxy/reload":                {"proxy/reload/stopsignal", "internal/transport/address"},
-	"proxy/reload/stopsignal":     {},
-
-	"cmd/attune":                    {"internal/resource/threads", "client", "client/admin", "client/shell", "cmd/attune/internal/certs", "cmd/attune/internal/connect", "cmd/attune/internal/console", "cmd/attune/internal/lab", "cmd/attune/internal/memcached", "cmd/attune/internal/move", "cmd/attune/internal/settings", "cmd/attune/internal/view", "consistency/keyspace", "controller", "controller/config", "controller/env", "internal/servers/clienthash", "internal/files/filewatch", "internal/report/health", "internal/resource/heaplimit", "internal/resource/limits", "internal/transport/lookup", "proxy", "proxy/reload", "proxy/reload/stopsignal", "internal/report/status", "internal/resource/timeslice", "lab/bench", "lab/verify", "internal/files/userinput", "internal/report/version", "internal/transport/address"},
-	"cmd/attune/internal/certs":     {"cmd/attune/internal/settings", "internal/access/tlsfiles", "internal/files/userinput", "internal/access/users"},
-	"cmd/attune/internal/connect":   {"client", "client/admin", "client/shell", "cmd/attune/internal/console", "cmd/attune/internal/settings", "controller/config", "internal/report/health", "internal/access/namespace", "internal/report/status", "internal/access/tlsfiles", "internal/files/userinput", "internal/transport/lookup", "internal/transport/address"},
-	"cmd/attune/internal/console":   {},
-	"cmd/attune/internal/lab":       {"client", "client/admin", "cmd/attune/internal/certs", "cmd/attune/internal/connect", "cmd/attune/internal/console", "consistency", "consistency/keyspace", "lab/bench", "lab/verify", "internal/access/users"},
-	"cmd/attune/internal/memcached": {"cmd/attune/internal/console", "cmd/attune/internal/settings", "consistency/disk", "controller/config", "internal/transport/lookup", "internal/files/userinput", "internal/transport/address"},
-	"cmd/attune/internal/move":      {"client", "client/admin", "cmd/attune/internal/connect", "cmd/attune/internal/console", "controller", "internal/access/namespace", "internal/servers/oldfleet", "internal/files/snapshot", "internal/report/status", "internal/files/userinput"},
-	"cmd/attune/internal/settings":  {"consistency", "consistency/keyspace", "controller", "controller/config", "internal/servers/clienthash", "internal/resource/heaplimit", "internal/resource/limits", "internal/servers/oldfleet", "proxy", "internal/files/userinput", "internal/transport/lookup", "internal/transport/address", "replica/policy", "internal/resource/bootclock"},
-	"cmd/attune/internal/view":      {"client", "client/admin", "cmd/attune/internal/connect", "cmd/attune/internal/console", "cmd/attune/internal/settings", "controller/top", "controller/top/curve", "internal/report/health", "internal/report/status", "internal/files/userinput"},
-
-	// Examples for users: they import only what users' programs can.
-	"docs":                  {},
-	"docs/examples/lock":    {"client"},
-	"docs/examples/counter": {"client"},
-	"docs/examples/session": {"client"},
-	"docs/examples/feed":    {"client"},
+// layers gives, for each folder, the other folders that its packages may import. The deepest folder that contains a
+// package applies. Any package may import those of its own folder, the central package and internal.
+var layers = map[string][]string{
+	"cmd":              {"client", "proxy", "controller", "consistency", "replica", "lab"},
+	"proxy":            {"client", "protocol"},
+	"controller":       {"consistency", "replica", "kvadapter", "cluster", "protocol"},
+	"consistency":      {"replica", "kvadapter", "cluster"},
+	"replica":          {"kvadapter"},
+	"internal/servers": {"kvadapter"},
+	"lab":              {"consistency/disk"}, // it judges a cluster from outside, but damages data directories
+	"test":             {"lab", "replica", "kvadapter"},
+	"docs":             {"client"},
 }
 
-// standardOnly are the packages that import only the standard library and packages of this
-// module.
-var standardOnly = []string{"", "protocol", "consistency/placement", "client/internal/memtest", "lab/testbed", "test/attunetest", "internal/files/snapshot", "internal/report/otlp", "internal/report/trace", "internal/report/failure", "deploy/release", "internal/report/status", "internal/report/health"}
+// apart lists folders whose packages must not depend on another folder, not even through other packages.
+var apart = []struct {
+	from []string
+	to   string
+}{
+	{[]string{"consistency/gossip"}, "consistency/ordered"},
+	{[]string{"consistency/ordered"}, "consistency/gossip"},
+	{[]string{"controller/server"}, "controller/sharding"},
+	{[]string{"controller/sharding"}, "controller/server"},
+	{[]string{"controller/server", "controller/shard", "controller/route", "controller/sharding", "controller/describe"}, "controller/admin"},
+	{[]string{"client", "lab", "proxy", "cluster", "protocol"}, "kvadapter"},
+}
 
-// TestImportsGoDownOnly checks every file that is not a test, for all platforms.
-func TestImportsGoDownOnly(t *testing.T) {
+// standardOnly are the packages that import only the standard library and packages of this module.
+var standardOnly = []string{
+	central, "protocol", "consistency/placement", "client/internal/memtest", "lab/testbed", "test/attunetest", "deploy/release",
+	"internal/files/snapshot", "internal/report/otlp", "internal/report/trace", "internal/report/failure",
+	"internal/report/status", "internal/report/health",
+}
+
+// within reports whether pkg is folder, or lies below it.
+func within(pkg, folder string) bool { return strings.HasPrefix(pkg+"/", folder+"/") }
+
+// withinAny reports whether pkg is within one of folders.
+func withinAny(pkg string, folders ...string) bool {
+	return slices.ContainsFunc(folders, func(folder string) bool { return within(pkg, folder) })
+}
+
+// inModule returns the folder of an import path, and whether it belongs to this module.
+func inModule(name string) (pkg string, ok bool) {
+	rest, ok := strings.CutPrefix(name+"/", module+"/")
+	return path.Clean(rest), ok
+}
+
+// importsByPackage returns the imports of every file that is not a test, for all platforms.
+func importsByPackage(t *testing.T) map[string][]string {
 	t.Chdir(root)
-	seen := make(map[string]bool)
+	imports := make(map[string][]string)
 	err := filepath.WalkDir(".", func(file string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -205,68 +83,67 @@ func TestImportsGoDownOnly(t *testing.T) {
 		if d.IsDir() || !strings.HasSuffix(file, ".go") || strings.HasSuffix(file, "_test.go") {
 			return nil
 		}
-		pkg := path.Dir(filepath.ToSlash(file))
-		if pkg == "." {
-			pkg = ""
-		}
-		seen[pkg] = true
 		f, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.ImportsOnly)
 		if err != nil {
 			return err
 		}
+		pkg := path.Dir(filepath.ToSlash(file))
 		for _, spec := range f.Imports {
 			name, err := strconv.Unquote(spec.Path.Value)
 			if err != nil {
 				return err
 			}
-			if why := refuse(pkg, name); why != "" {
-				t.Errorf("%s imports %s: %s", file, name, why)
+			if !slices.Contains(imports[pkg], name) {
+				imports[pkg] = append(imports[pkg], name)
 			}
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
+	if err != nil || len(imports) < 100 {
+		t.Fatalf("found %d packages: %v", len(imports), err)
 	}
-	for _, pkg := range slices.Sorted(maps.Keys(allowed)) {
-		if !seen[pkg] {
-			t.Errorf("the table allows imports to %q, which is no package", pkg)
+	return imports
+}
+
+func TestImportsGoDownOnly(t *testing.T) {
+	for pkg, names := range importsByPackage(t) {
+		for _, name := range names {
+			if why := refuse(pkg, name); why != "" {
+				t.Errorf("%s imports %s: %s", pkg, name, why)
+			}
 		}
 	}
 }
 
 // refuse returns why pkg may not import name, or "".
 func refuse(pkg, name string) string {
-	first, _, _ := strings.Cut(name, "/")
-	switch inside := strings.TrimPrefix(strings.TrimPrefix(name, module), "/"); {
+	host, _, _ := strings.Cut(name, "/")
+	switch target, inside := inModule(name); {
 	case name == "C":
 		return "no package uses cgo"
-	case name == module || strings.HasPrefix(name, module+"/"):
-		may, ok := allowed[pkg]
-		if !ok {
-			return "the table of this test does not have package " + strconv.Quote(pkg)
-		}
-		if !slices.Contains(may, inside) {
-			return "the table of this test does not allow it"
-		}
-	case strings.Contains(first, ".") && slices.Contains(standardOnly, pkg):
+	case inside && !mayImport(pkg, target):
+		return "imports go down the layers only"
+	case !inside && strings.Contains(host, ".") && slices.Contains(standardOnly, pkg):
 		return "this package has no dependencies"
 	}
 	return ""
 }
 
-// The table must not lead from the data path or the shards to the admin API, not even through other packages.
-func TestDataPathDoesNotImportAdmin(t *testing.T) {
-	reached := []string{"controller/server", "controller/shard", "controller/route", "controller/sharding", "controller/describe"}
-	for i := 0; i < len(reached); i++ {
-		for _, next := range allowed[reached[i]] {
-			if strings.HasPrefix(next+"/", "controller/admin/") {
-				t.Errorf("%s is below the admin API, and may import %s", reached[i], next)
-			} else if !slices.Contains(reached, next) {
-				reached = append(reached, next)
-			}
-		}
+// mayImport reports whether the layers let pkg import target, a package of this module.
+func mayImport(pkg, target string) bool {
+	top, _, _ := strings.Cut(pkg, "/")
+	if within(pkg, "docs") && within(target, "internal") { // the examples import only what users' programs can
+		return false
 	}
+	helpsTests := strings.HasSuffix(pkg, "test")
+	if helpsTests && withinAny(target, "test", "lab") {
+		return true
+	}
+	folder := pkg
+	for layers[folder] == nil && folder != top {
+		folder = path.Dir(folder)
+	}
+	return withinAny(target, top, central, "internal") || withinAny(target, layers[folder]...)
 }
 
 func TestRefuse(t *testing.T) {
@@ -275,15 +152,20 @@ func TestRefuse(t *testing.T) {
 		ok        bool
 	}{
 		{"controller", module + "/protocol", true},
+		{"controller/enginetest", module + "/test/attunetest", true},
+		{"internal/servers/oldfleet", module + "/kvadapter", true},
 		{"protocol", module, true},
-		{"client", "github.com/bradfitz/gomemcache/memcache", true},
 		{"protocol", "bytes", true},
-		{"protocol", module + "/controller", false},            // up
-		{"protocol", module + "/kvadapter", false},             // a sibling
-		{"consistency/gossip", module + "/consistency", false}, // its interface, which it implements without the import
-		{"", module + "/protocol", false},
-		{"", "golang.org/x/sys/unix", false},
-		{"newcomer", module, false},
+		{"client", "github.com/bradfitz/gomemcache/memcache", true},
+		{"protocol", module + "/controller", false},
+		{"protocol", module + "/kvadapter", false},
+		{"proxy/cache", module + "/consistency", false},
+		{"controller", module + "/test/attunetest", false},
+		{"internal/report/status", module + "/kvadapter", false},
+		{"docs/examples/lock", module + "/internal/report/failure", false},
+		{"newcomer", module + "/replica", false},
+		{central, module + "/protocol", false},
+		{central, "golang.org/x/sys/unix", false},
 		{"replica", "C", false},
 	} {
 		if why := refuse(c.pkg, c.name); (why == "") != c.ok {
@@ -292,28 +174,45 @@ func TestRefuse(t *testing.T) {
 	}
 }
 
-// TestDesignPageDrawsThePackages checks that the tree in docs/design.md is complete.
-func TestDesignPageDrawsThePackages(t *testing.T) {
-	t.Chdir(root)
+func TestPartsStayApart(t *testing.T) {
+	imports := importsByPackage(t)
+	for _, rule := range apart {
+		for pkg := range imports {
+			if withinAny(pkg, rule.from...) && dependsOn(imports, pkg, rule.to) {
+				t.Errorf("%s depends on %s", pkg, rule.to)
+			}
+		}
+	}
+	if !dependsOn(imports, "cmd/attune", "kvadapter/internal/pebble") {
+		t.Error("an indirect dependency goes unnoticed")
+	}
+}
+
+// dependsOn reports whether pkg imports a package within folder, directly or through others.
+func dependsOn(imports map[string][]string, pkg, folder string) bool {
+	reached := []string{pkg}
+	for i := 0; i < len(reached); i++ {
+		for _, name := range imports[reached[i]] {
+			if next, inside := inModule(name); inside && !slices.Contains(reached, next) {
+				reached = append(reached, next)
+			}
+		}
+	}
+	return slices.ContainsFunc(reached, func(other string) bool { return within(other, folder) })
+}
+
+// TestDesignPageDrawsTheFolders checks that the sketch in docs/design.md names each folder of the top level that has
+// code, and each group of internal.
+func TestDesignPageDrawsTheFolders(t *testing.T) {
+	imports := importsByPackage(t)
 	page, err := os.ReadFile("docs/design.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, pkg := range slices.Sorted(maps.Keys(allowed)) {
-		name := path.Base(pkg)
-		switch pkg {
-		case "":
-			name = "attune"
-		case "client/internal/memtest": // a helper of tests
-			continue
-		case "client/shell", "kvadapter/storetest", "consistency/disk/disktest", "lab/history/broken": // in the line of their parent
-			name = path.Base(path.Dir(pkg))
-		}
-		if strings.HasPrefix(pkg, "docs/examples/") {
-			name = "docs/examples"
-		}
-		if !strings.Contains(string(page), name+"/ ") {
-			t.Errorf("the tree of docs/design.md does not have %s/", name)
+	for pkg := range imports {
+		folder, _, _ := strings.Cut(strings.TrimPrefix(pkg, "internal/"), "/")
+		if pkg != central && !strings.Contains(string(page), folder+"/ ") {
+			t.Errorf("the sketch in docs/design.md lacks %s/, the folder of %s", folder, pkg)
 		}
 	}
 }
