@@ -46,7 +46,7 @@ func TestRestartingAClusterOfAttuneMemcached(t *testing.T) {
 		}
 		start(host)
 		s.replace = []string{"10.0.0.1", host}
-		s.run(t, markedBlock(t, "docs/guide/operate.md", "after a restart of attune memcached"))
+		s.run(t, markedBlock(t, "docs/topics/in-place.md", "after a restart of attune memcached"))
 	}
 	for _, host := range hosts {
 		if out, errs, _ := run(t, "", "get", "cart", "-s", host+":11211"); out != "3 books\n" {

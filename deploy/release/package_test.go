@@ -228,7 +228,7 @@ func install(t *testing.T, deb, files string) {
 	run("systemctl disable --now attune; cat /shipped >/etc/attune/config.ini; rm -r /etc/attune/certs /var/lib/attune/*")
 
 	// The cluster on one machine.
-	_, block, _ := strings.Cut(blockOf(t, "docs/guide/install.md", "<!-- three controllers by package -->"), "\n") // the package is installed
+	_, block, _ := strings.Cut(blockOf(t, "docs/topics/other-installs.md", "<!-- three controllers by package -->"), "\n") // the package is installed
 	run(block)
 	want("attune set greeting hello", "STORED")
 	run("systemctl restart attune@n2; until attune ready --admin 127.0.0.1:9092; do sleep 0.1; done")

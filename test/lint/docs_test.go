@@ -158,11 +158,11 @@ func anchorsOf(name string) map[string]bool {
 	return there
 }
 
-// TestFormatVersions compares the versions in docs/guide/upgrade.md, which matter for upgrades, with
+// TestFormatVersions compares the versions in docs/reference/formats.md, which matter for upgrades, with
 // the code.
 func TestFormatVersions(t *testing.T) {
 	t.Chdir(root)
-	page, err := os.ReadFile("docs/guide/upgrade.md")
+	page, err := os.ReadFile("docs/reference/formats.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -181,7 +181,7 @@ func TestFormatVersions(t *testing.T) {
 		if version == nil {
 			t.Errorf("%s has no %s", c.file, c.version)
 		} else if row := "\n| " + c.format + " | " + string(version[1]) + " | "; !strings.Contains(string(page), row) {
-			t.Errorf("docs/guide/upgrade.md has no row %q", row)
+			t.Errorf("docs/reference/formats.md has no row %q", row)
 		}
 	}
 }
