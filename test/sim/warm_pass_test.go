@@ -298,6 +298,31 @@ func TestSimOneServerTooManyIsReported(t *testing.T) {
 	})
 }
 
+// With a consistent hash, all keys of the listed servers are where such a list says.
+func TestSimMissingServerIsReported(t *testing.T) {
+	for _, hash := range []string{"ketama", "pymemcache"} {
+		t.Run(hash, func(t *testing.T) {
+			simulate(t, shape{level: linearizable, controllers: 3}, func(w *world) {
+				var servers []string
+				for range 3 {
+					servers = append(servers, w.newServer(simcache.Options{}).String())
+				}
+				spec := func(n int) string { return "memcached://" + strings.Join(servers[:n], ",") + "?hash=" + hash }
+				w.must(w.reloadWarmFrom(spec(3), w.machines...))
+				w.pour(w.n(1), keys("key", 1500), "v", 100, time.Millisecond)
+				for _, listed := range []int{1, 2} {
+					w.must(w.reloadWarmFrom(spec(listed), w.machines...))
+					w.requireWarned("lacks a server", "n1", "n2", "n3")
+					move{world: w}.want(w.n(1).addr(clientPort), takeOverCommand, "lacks a server")
+				}
+				w.must(w.reloadWarmFrom(spec(3), w.machines...))
+				w.requireWarned("lacks a server")
+				w.takeOver(w.n(1), clientPort)
+			})
+		})
+	}
+}
+
 func TestSimPassingHidesNoCacheThatIsInUse(t *testing.T) {
 	simulate(t, shape{level: linearizable, controllers: 3}, func(w *world) {
 		old := w.newServer(simcache.Options{})

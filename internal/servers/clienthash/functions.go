@@ -129,14 +129,13 @@ func javaHashCode(key []byte) (h uint32) {
 }
 
 // jump returns the bucket of a key, counted from 0 (J. Lamping, E. Veach: "A Fast, Minimal Memory, Consistent Hash
-// Algorithm", 2014).
-func jump(key uint64, buckets int) int {
-	bucket := 0
+// Algorithm", 2014). With more than next buckets, the key would be in another one.
+func jump(key uint64, buckets int) (bucket int, next float64) {
 	for {
 		key = key*2862933555777941757 + 1
-		next := float64(bucket+1) * (float64(1<<31) / float64(key>>33+1))
+		next = float64(bucket+1) * (float64(1<<31) / float64(key>>33+1))
 		if next >= float64(buckets) {
-			return bucket
+			return bucket, next
 		}
 		bucket = int(next)
 	}

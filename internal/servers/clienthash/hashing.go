@@ -10,6 +10,7 @@
 //	hashing.go    the URL
 //	ring.go       the algorithms
 //	functions.go  the hash functions
+//	sample.go     what stored keys tell about servers that a list lacks
 package clienthash
 
 import (
@@ -63,8 +64,8 @@ type Hashing struct {
 	// Tag is twemproxy's hash_tag: two bytes, or none. Of a key with text between them, only that text is hashed.
 	Tag string
 
-	built sync.Once
-	pick  picker // set by the first call of Pick
+	built  sync.Once
+	picker picker // set by the first call of build
 }
 
 // New returns a Hashing, or an error if hash is unknown or does not support the servers. hash may be empty if there is

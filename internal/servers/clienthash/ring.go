@@ -9,11 +9,13 @@ import (
 	"fmt"
 	"hash/crc32"
 	"maps"
+	"math"
 	"net"
 	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/cespare/xxhash/v2"
 )
@@ -21,8 +23,11 @@ import (
 // function hashes a key.
 type function = func(key []byte) uint32
 
-// picker returns the index of the server of a key.
-type picker func(key []byte) int
+// picker is an algorithm that is built for a list of servers.
+type picker struct {
+	pick func(key []byte) int     // returns the index of the server of a key
+	rank func(key []byte) float64 // see [Sample]; nil if the algorithm is not consistent
+}
 
 // algorithm is a way to choose a server.
 type algorithm struct {
@@ -113,15 +118,22 @@ func (h *Hashing) ByPosition() bool {
 
 // Pick returns the index of the server for a key, as it is sent to that server. The first call computes the ring, which
 // takes some milliseconds for a hundred servers.
-func (h *Hashing) Pick(key []byte) int {
+func (h *Hashing) Pick(key []byte) int { return h.build().pick(h.hashed(key)) }
+
+func (h *Hashing) build() *picker {
+	h.built.Do(func() {
+		a, hash, _ := lookUp(h.Hash) // New has checked it
+		h.picker = a.build(h.Servers, hash)
+	})
+	return &h.picker
+}
+
+// hashed returns the part of a key that clients hash.
+func (h *Hashing) hashed(key []byte) []byte {
 	if n := len(h.Prefix); len(key) > n && string(key[:n]) == h.Prefix {
 		key = key[n:]
 	}
-	h.built.Do(func() {
-		a, hash, _ := lookUp(h.Hash) // New has checked it
-		h.pick = a.build(h.Servers, hash)
-	})
-	return h.pick(h.tagged(key))
+	return h.tagged(key)
 }
 
 // tagged returns the text between the first opening byte of Tag and the next closing one, or else the whole key.
@@ -167,9 +179,18 @@ type point struct {
 // that is earlier in points wins.
 func circle(points []point, hash function) picker {
 	slices.SortStableFunc(points, func(a, b point) int { return cmp.Compare(a.at, b.at) })
-	return func(key []byte) int {
-		i, _ := slices.BinarySearchFunc(points, hash(key), func(p point, h uint32) int { return cmp.Compare(p.at, h) })
-		return points[i%len(points)].server
+	next := func(at uint32) point {
+		i, _ := slices.BinarySearchFunc(points, at, func(p point, h uint32) int { return cmp.Compare(p.at, h) })
+		return points[i%len(points)]
+	}
+	sections := sync.OnceValue(func() map[int][]uint32 { return sectionsOf(points) })
+	return picker{
+		pick: func(key []byte) int { return next(hash(key)).server },
+		rank: func(key []byte) float64 {
+			at := hash(key)
+			end := next(at)
+			return shareBeyond(sections()[end.server], end.at-at)
+		},
 	}
 }
 
@@ -182,7 +203,7 @@ func modulo(servers []Server, hash function) picker {
 		total += uint32(s.Weight)
 		points = append(points, point{total - 1, i})
 	}
-	return circle(points, func(key []byte) uint32 { return hash(key) % total })
+	return picker{pick: circle(points, func(key []byte) uint32 { return hash(key) % total }).pick}
 }
 
 // ketama is the consistent distribution of libmemcached.
@@ -249,7 +270,7 @@ func rendezvous(servers []Server, _ function) picker {
 	for i, s := range servers {
 		labels[i] = s.label()
 	}
-	return func(key []byte) int {
+	winner := func(key []byte) (best int, top uint32) {
 		// Each label is written directly before the key.
 		text := make([]byte, 2*maxText, 3*maxText)
 		keyAt := len(text)
@@ -257,7 +278,6 @@ func rendezvous(servers []Server, _ function) picker {
 		for r := range characters(key) {
 			text = append(text, byte(r)) // pymemcache hashes the lowest byte of each character
 		}
-		best, top := 0, uint32(0)
 		for i, label := range labels {
 			scored := text[keyAt-len(label):]
 			copy(scored, label)
@@ -266,7 +286,17 @@ func rendezvous(servers []Server, _ function) picker {
 				best, top = i, score
 			}
 		}
-		return best
+		return best, top
+	}
+	return picker{
+		pick: func(key []byte) int {
+			best, _ := winner(key)
+			return best
+		},
+		rank: func(key []byte) float64 {
+			_, top := winner(key)
+			return math.Pow((float64(top)+1)/(1<<32), float64(len(servers))) // the chance that no score is higher
+		},
 	}
 }
 
@@ -277,8 +307,8 @@ func sorted(servers []Server, compare func(a, b Server) int, build func(sorted [
 	for i, s := range ordered {
 		indexes[i] = slices.Index(servers, s)
 	}
-	pick := build(ordered)
-	return func(key []byte) int { return indexes[pick(key)] }
+	inner := build(ordered)
+	return picker{pick: func(key []byte) int { return indexes[inner.pick(key)] }, rank: inner.rank}
 }
 
 // sortedModulo is the distribution modula of twemproxy, which sorts its servers by the length and the text of their names.
@@ -300,6 +330,15 @@ func sortedJump(servers []Server, _ function) picker {
 	}
 	compare := func(a, b Server) int { return cmp.Compare(padded[a], padded[b]) }
 	return sorted(servers, compare, func(servers []Server) picker {
-		return func(key []byte) int { return jump(xxhash.Sum64(key), len(servers)) }
+		return picker{
+			pick: func(key []byte) int {
+				bucket, _ := jump(xxhash.Sum64(key), len(servers))
+				return bucket
+			},
+			rank: func(key []byte) float64 {
+				_, next := jump(xxhash.Sum64(key), len(servers))
+				return 1 - float64(len(servers))/next
+			},
+		}
 	})
 }

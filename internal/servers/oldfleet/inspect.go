@@ -11,13 +11,15 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/attunekv/attune/internal/servers/clienthash"
 )
 
 // This file finds out how other clients use the servers.
 
 const (
 	// checkedKeys is how many keys of each server [Fleet.CheckHash] lists.
-	checkedKeys = 1000
+	checkedKeys = 10_000
 	// inspectTimeout bounds a response of many lines.
 	inspectTimeout = 5 * time.Second
 	// maxConnections is how many connections of a server are examined.
@@ -25,7 +27,10 @@ const (
 )
 
 // HashCheck counts keys that were listed, and those among them that the fleet's hash assigns to another server.
-type HashCheck struct{ Listed, Misplaced int64 }
+type HashCheck struct {
+	Listed, Misplaced int64
+	LacksServer       bool // the other keys show that the clients use a further server; see [clienthash.Sample]
+}
 
 // Wrong reports whether the clients must use another hash. A wrong hash misplaces about half of the items or more; fewer
 // may be left over from a previous list of servers.
@@ -35,15 +40,30 @@ func (c HashCheck) Wrong() bool { return c.Misplaced > c.Listed/4 }
 // misplaces only about that server's share of the items.
 func (c HashCheck) Doubtful() bool { return c.Misplaced > c.Listed/100 }
 
+// ErrNothingToCheck is the error of [Fleet.CheckHash] if no key could show a mistake.
+var ErrNothingToCheck = errors.New("all keys would agree with this list")
+
 // CheckHash lists some keys of each server. It returns the error of the first server that does not list its keys.
 func (f *Fleet) CheckHash(ctx context.Context) (check HashCheck, err error) {
+	var sample clienthash.Sample
+	if len(f.hashings) == 1 { // otherwise it is unknown which hash has placed a key
+		sample = f.hashings[0].NewSample()
+	}
+	canBeMisplaced := len(f.Servers) > 1 && !f.AsksAll()
+	if !canBeMisplaced && !sample.CanTell() {
+		return check, ErrNothingToCheck
+	}
 	for _, s := range f.Servers {
 		end := check.Listed + checkedKeys
 		count := func(entry string) bool {
 			escaped, _, _ := strings.Cut(entry, " ")
 			key, err := url.PathUnescape(escaped)
 			check.Listed++
-			if err == nil && !f.Has(s, []byte(key)) {
+			switch {
+			case err != nil:
+			case f.Has(s, []byte(key)):
+				sample.Add([]byte(key))
+			default:
 				check.Misplaced++
 			}
 			return check.Listed < end
@@ -53,6 +73,7 @@ func (f *Fleet) CheckHash(ctx context.Context) (check HashCheck, err error) {
 			return check, err
 		}
 	}
+	check.LacksServer = sample.LacksServer()
 	return check, nil
 }
 
