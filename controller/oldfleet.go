@@ -39,9 +39,24 @@ func (n *Node) reloadOldFleet(next *Config) error {
 	case !n.Sharded() && n.shards.MovesKeys():
 		return errors.New("warm-from cannot change while the cluster is being divided into shards: reload again afterwards")
 	}
+	return n.replaceOldFleet(next.WarmFrom)
+}
+
+// reopenOldFleet replaces an old fleet that waits, unless a reload has done so.
+func (n *Node) reopenOldFleet(waiting *warmfrom.Fleet) error {
+	return n.env.Update(func(c *Config) error {
+		if n.old.Load() != waiting {
+			return nil
+		}
+		return n.replaceOldFleet(c.WarmFrom)
+	})
+}
+
+// replaceOldFleet applies a value of warm-from to a running node, within [env.Env.Update].
+func (n *Node) replaceOldFleet(spec string) error {
 	ctx, cancel := context.WithTimeout(n.env.Ctx, oldFleetTimeout)
 	defer cancel()
-	if err := n.useOldFleet(ctx, next.WarmFrom); err != nil {
+	if err := n.useOldFleet(ctx, spec); err != nil {
 		return fmt.Errorf("warm-from: %w", err)
 	}
 	return nil
@@ -53,14 +68,19 @@ func (n *Node) useOldFleet(ctx context.Context, spec string) error {
 	if err != nil {
 		return err
 	}
-	n.server.UseOldFleet(old)
-	n.gate.Router().UseOldFleet(old)
+	if !old.Waits() { // only the first one can wait, so commands have no former one to stop using
+		n.server.UseOldFleet(old)
+		n.gate.Router().UseOldFleet(old)
+	}
 	if former := n.old.Swap(old); former != nil {
 		former.Stop()
 		n.env.Background.Go(func() {
 			env.Sleep(n.env.Ctx, oldFleetGrace)
 			former.Close()
 		})
+	}
+	if old.Waits() {
+		n.env.Background.Go(func() { old.Wait(func() error { return n.reopenOldFleet(old) }) })
 	}
 	if old != nil {
 		old.Announce()

@@ -90,8 +90,10 @@ func TestTakeoverNeedsTheRightToFlush(t *testing.T) {
 func TestRefusedTakeoverIsNoFailedCommand(t *testing.T) {
 	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
-		cfg.WarmFrom = "memcached://" + attunetest.FreeAddr(t)
+		m := attunetest.StartMemcached(t)
+		cfg.WarmFrom = "memcached://" + m.Addr + patient
 		n := start(t, cfg)
+		m.Kill()
 		c := dial(t, n)
 		c.send("delete attune:take-over\r\n")
 		if got := c.line(); !strings.HasPrefix(got, "SERVER_ERROR not executed: cannot tell whether") {

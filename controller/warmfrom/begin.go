@@ -33,27 +33,53 @@ var inUse = fmt.Sprintf("the cluster holds more than %d items of the clients of 
 // errInUse refuses a reload. A start cannot be refused, as earlier releases have accepted these settings.
 var errInUse = errors.New(inUse + ": if they are from a test, flush them and reload again; if they belong to another application, give the new one a namespace")
 
-// choosePhase reports whether a controller passes commands, given that the cluster is not bound to its list.
-func (o *Fleet) choosePhase(ctx context.Context) (passes bool, err error) {
+// phase is how a controller treats the old servers when it gets the setting.
+type phase int
+
+const (
+	waiting phase = iota // see wait.go
+	passing
+	fetching
+)
+
+// choosePhase returns the phase of a controller, given that the cluster is not bound to its list. Only a start can wait.
+func (o *Fleet) choosePhase(ctx context.Context) (phase, error) {
 	if o.hasTakenOver(ctx) {
-		return false, nil
+		return fetching, nil
 	}
 	o.passage.on.Store(true)
+	starts := !o.env.Opened.Load()
 	all, _ := o.tell(ctx, ask, stepTimeout) // a takeover may be in progress, or a flush may just have removed the item at boundKey
-	peerPasses := len(all) > 1
-	if anyTakesOver(all) || peerPasses {
-		return !anyTakesOver(all), nil
+	notWaiting := slices.DeleteFunc(slices.Clone(all), func(p progress) bool { return p.Waits })
+	peerPasses, peerWaits := len(notWaiting) > 1, len(notWaiting) < len(all)
+	switch {
+	case anyTakesOver(all):
+		return fetching, nil
+	case peerPasses:
+		return passing, nil
+	case peerWaits && starts:
+		return waiting, nil
 	}
+	o.countHidden(ctx)
+	switch {
+	case o.hidden > fewItems && starts:
+		return fetching, nil
+	case o.hidden > fewItems:
+		return 0, errInUse
+	case starts && !o.hasPassed() && o.areSilent(ctx):
+		return waiting, nil
+	}
+	return passing, nil
+}
+
+// countHidden sets o.hidden.
+func (o *Fleet) countHidden(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	for sh := range o.shards() {
 		keys, _ := o.findHidden(ctx, sh) // the takeover looks again
 		o.hidden += len(keys)
 	}
-	if o.hidden > fewItems && o.env.Opened.Load() {
-		return false, errInUse
-	}
-	return o.hidden <= fewItems, nil
 }
 
 // hasTakenOver reports whether an internal item shows that the first phase has ended. A move that 0.9.0 has begun has none.

@@ -98,7 +98,7 @@ func (p *passage) release() (first bool) {
 }
 
 // Passes reports whether the move is in its first phase.
-func (o *Fleet) Passes() bool { return o.passage.on.Load() }
+func (o *Fleet) Passes() bool { return o.passage.on.Load() && !o.waits }
 
 // PassesPort reports whether the commands are passed that arrive at a port with some namespace. o may be nil.
 func (o *Fleet) PassesPort(port namespace.Prefix) bool {
@@ -113,6 +113,11 @@ func (o *Fleet) announcement() cluster.Move {
 	if !o.Passes() {
 		return cluster.Move{}
 	}
+	return o.move()
+}
+
+// move returns what a controller with this setting announces while it passes commands.
+func (o *Fleet) move() cluster.Move {
 	return cluster.Move{Layout: uint64(o.layout), Namespace: string(o.fleet.Namespace)}
 }
 

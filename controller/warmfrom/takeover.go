@@ -53,6 +53,7 @@ type step struct {
 // progress is the response to a step.
 type progress struct {
 	TakesOver   bool                            `json:"takes_over"`  // it holds its commands, or has released them
+	Waits       bool                            `json:"waits"`       // see [Fleet.Waits]
 	Connections map[string]oldfleet.Connections `json:"connections"` // by the address of the old server
 }
 
@@ -66,6 +67,9 @@ func (o *Fleet) answer(ctx context.Context, q step) (p progress, err error) {
 	if o == nil || !o.isOwn(attune.Item{Value: []byte(q.List), Flags: q.Layout}) {
 		return p, errors.New("it is starting, or has another warm-from")
 	}
+	if o.waits && q.Do != ask {
+		return p, errors.New("it does not pass commands yet")
+	}
 	switch q.Do {
 	case empty:
 		err = o.removeHidden(ctx)
@@ -74,7 +78,7 @@ func (o *Fleet) answer(ctx context.Context, q step) (p progress, err error) {
 	case release:
 		o.release()
 	}
-	p = progress{TakesOver: o.passage.isEnding(), Connections: make(map[string]oldfleet.Connections)}
+	p = progress{TakesOver: o.passage.isEnding(), Waits: o.waits, Connections: make(map[string]oldfleet.Connections)}
 	for _, s := range o.fleet.Servers {
 		p.Connections[s.Addr] = s.Connections()
 	}

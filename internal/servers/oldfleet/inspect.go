@@ -162,7 +162,7 @@ func (s *Server) FindStrangers(ctx context.Context, watch time.Duration, own fun
 		if err != nil {
 			return err
 		}
-		first, err := c.totalConnections()
+		first, err := c.stat(totalConnections)
 		if err != nil {
 			return err
 		}
@@ -175,7 +175,7 @@ func (s *Server) FindStrangers(ctx context.Context, watch time.Duration, own fun
 		if err != nil {
 			return err
 		}
-		last, err := c.totalConnections()
+		last, err := c.stat(totalConnections)
 		if err != nil {
 			return err
 		}
@@ -208,15 +208,28 @@ func subtractOwn(clients []string, accepted int64, before, after []Connections) 
 	return found
 }
 
-// totalConnections returns how many connections the server has accepted since its start.
-func (c *conn) totalConnections() (total int64, err error) {
+// HoldsItems reports whether s responds, and holds an item.
+func (s *Server) HoldsItems(ctx context.Context) bool {
+	var items int64
+	err := s.inspect(ctx, func(c *conn) (err error) {
+		items, err = c.stat("curr_items")
+		return err
+	})
+	return err == nil && items > 0
+}
+
+// totalConnections is the statistic of the connections that a server has accepted since its start.
+const totalConnections = "total_connections"
+
+// stat returns a number of the command stats, or 0 if the server has no such statistic.
+func (c *conn) stat(name string) (value int64, err error) {
 	err = c.ask("stats", "STAT ", func(stat string) bool {
-		if number, found := strings.CutPrefix(stat, "total_connections "); found {
-			total, _ = strconv.ParseInt(number, 10, 64)
+		if number, found := strings.CutPrefix(stat, name+" "); found {
+			value, _ = strconv.ParseInt(number, 10, 64)
 		}
 		return true
 	})
-	return total, err
+	return value, err
 }
 
 // clients returns the address of each connection that the server has accepted, and not closed. Only such sockets have a

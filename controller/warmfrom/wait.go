@@ -1,0 +1,109 @@
+package warmfrom
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/servers/oldfleet"
+)
+
+// A cluster that starts empty, and reaches none of the old servers, cannot tell why. It may have lost the record of its
+// takeover, and the servers are stopped for good. Or the move lies ahead, and they are mistyped, or down for a moment. So it
+// neither passes commands nor gives the servers up: it waits, and serves as if it had no warm-from.
+
+const (
+	// passedKey is the key of an item that shows that the cluster has passed commands, and has kept its data since.
+	passedKey = shard.Reserved + "warm-from-passed"
+	// silenceLimit is how long a controller that starts tries to reach an old server.
+	silenceLimit = time.Second
+	// recountAfter is the pause after the cluster was found to hold too many items, as the search for them is expensive.
+	recountAfter = 30 * time.Second
+)
+
+const (
+	waitsForServers = "no server of warm-from has responded at the start, so the cluster serves its own items until one of them holds an item: " +
+		"remove warm-from if the move is over, and otherwise correct it or start the servers"
+	servesSeparately = "the servers of warm-from respond now, but commands are not passed to them, as the cluster is in use: " +
+		"remove warm-from if the move is over, and otherwise flush the items that its clients have stored in the cluster"
+)
+
+// Waits reports whether the move has not begun, so that commands must not use o. o may be nil.
+func (o *Fleet) Waits() bool { return o != nil && o.waits }
+
+// notePassing stores the item at passedKey if it is missing. The next call makes up for a failure.
+func (o *Fleet) notePassing() {
+	if key := o.root.Key(passedKey); !o.root.Has(key, true) {
+		_, _ = o.write(o.ctx, o.root, []attune.Op{{Verb: attune.Set, Key: key}})
+	}
+}
+
+// hasPassed reports whether the cluster remembers a first phase.
+func (o *Fleet) hasPassed() bool { return o.root.Has(o.root.Key(passedKey), false) }
+
+// areSilent reports whether no server responds within silenceLimit.
+func (o *Fleet) areSilent(ctx context.Context) bool {
+	responded := func(r oldfleet.Request) bool { return r.Err == nil || errors.Is(r.Err, oldfleet.ErrRefused) }
+	for began := time.Now(); time.Since(began) < silenceLimit; {
+		if slices.ContainsFunc(o.lookAtAll(), responded) {
+			return false
+		}
+		if !env.Sleep(ctx, silenceLimit/10) {
+			break
+		}
+	}
+	return true
+}
+
+// Wait calls reopen when the move has to begin, and returns after [Fleet.Stop]. reopen replaces o as a reload does.
+func (o *Fleet) Wait(reopen func() error) {
+	var recountAt time.Time
+	for env.Sleep(o.ctx, markersEvery) {
+		if !o.env.Opened.Load() {
+			continue
+		}
+		follows := o.peerPasses() || o.hasTakenOver(o.ctx)
+		if !follows && (time.Now().Before(recountAt) || !o.serversHoldItems()) {
+			continue
+		}
+		if err := reopen(); err != nil && o.ctx.Err() == nil {
+			text := servesSeparately
+			if !errors.Is(err, errInUse) {
+				text = "the move with warm-from cannot begin: " + err.Error()
+			}
+			if *o.mistake.Swap(&text) != text {
+				o.env.Log.Warn(text)
+			}
+			recountAt = time.Now().Add(recountAfter)
+		}
+	}
+}
+
+// peerPasses reports whether a peer passes commands to the same servers.
+func (o *Fleet) peerPasses() bool {
+	c := o.env.Cluster.Load()
+	return c != nil && slices.ContainsFunc(c.Members(), func(m cluster.Member) bool { return m.Alive && m.Move == o.move() })
+}
+
+// serversHoldItems reports whether some old server holds an item. A response alone would not do: a server that has merely come up
+// again with its machine has no clients, and stays empty.
+func (o *Fleet) serversHoldItems() bool {
+	var found atomic.Bool
+	var asking sync.WaitGroup
+	for _, s := range o.fleet.Servers {
+		asking.Go(func() {
+			if s.HoldsItems(o.ctx) {
+				found.Store(true)
+			}
+		})
+	}
+	asking.Wait()
+	return found.Load()
+}

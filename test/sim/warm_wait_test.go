@@ -1,0 +1,150 @@
+package sim
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/consistency"
+)
+
+const waitWarning = "no server of warm-from has responded"
+
+// restartEmpty ends all controllers, and starts them without their data.
+func (m move) restartEmpty() {
+	m.kill(m.machines...)
+	for _, each := range m.machines {
+		m.wipe(each)
+	}
+	m.start(m.machines...)
+	m.awaitHealthy()
+}
+
+// wantPassed requires that each controller passes commands to the old server.
+func (m move) wantPassed() {
+	m.t.Helper()
+	m.requireWarned("run attune import", "n1", "n2", "n3")
+	for n := 1; n <= 3; n++ {
+		m.want(m.at(n), "set passed 0 0 1\r\nv\r\n", "STORED")
+		m.want(m.old.String(), "delete passed\r\n", "DELETED")
+	}
+}
+
+// wantOwnItems requires that the controllers store what they get, and share it.
+func (m move) wantOwnItems(value string) {
+	m.t.Helper()
+	for n := 1; n <= 3; n++ {
+		m.want(m.at(n), "set own 0 0 1\r\n"+value+"\r\n", "STORED")
+	}
+	time.Sleep(time.Second)
+	m.want(m.at(1), "get own\r\n", value)
+	m.requireWarned("run attune import")
+}
+
+func TestSimForgottenWarmFromFailsNoWrite(t *testing.T) {
+	moving(t, moveLevels, func(m move) {
+		m.begin()
+		m.takeOver(m.n(1), m.port)
+		m.old.Kill()
+		m.restartEmpty()
+		m.wantOwnItems("1")
+		m.requireWarned(waitWarning, "n1", "n2", "n3")
+
+		m.old.Restart() // with its machine, and without clients
+		m.restartInTurn(m.n(2))
+		time.Sleep(5 * time.Second)
+		m.want(m.at(2), "get own\r\n", "1")
+		m.old.Kill()
+		m.wantOwnItems("2")
+
+		m.must(m.reloadWarmFrom("", m.machines...))
+		m.want(m.at(3), "get own\r\n", "2")
+		m.requireWarned("warm-from")
+	})
+}
+
+func TestSimMoveGoesOnWhenTheOldServersStartLast(t *testing.T) {
+	moving(t, moveLevels, func(m move) {
+		m.begin()
+		m.old.Kill()
+		m.restartEmpty()
+		m.wantOwnItems("1")
+
+		m.old.Restart()
+		m.old.Set("own", "unswitched")
+		time.Sleep(3 * time.Second)
+		m.wantPassed()
+		m.awaitHealthy()
+		m.takeOver(m.n(1), m.port)
+		m.want(m.at(2), "get own\r\n", "unswitched")
+	})
+}
+
+// The cluster knows that it passes commands, from its peers or from its data.
+func TestSimRestartDuringAnOutageOfTheOldServersMakesNoSeparateCache(t *testing.T) {
+	movingAt(t, []int{clientPort}, moveLevels, func(m move) {
+		m.begin()
+		time.Sleep(5 * time.Second)
+		m.old.Kill()
+		m.restartInTurn(m.n(2))
+		m.want(m.at(2), "set k 0 0 1\r\nv\r\n", "old server")
+		m.must(m.stop(m.machines...))
+		m.start(m.machines...)
+		m.await("all are ready", m.allReady)
+		for n := 1; n <= 3; n++ {
+			m.want(m.at(n), "set k 0 0 1\r\nv\r\n", "old server")
+		}
+		m.old.Restart()
+		time.Sleep(6 * time.Second)
+		m.wantPassed()
+	})
+}
+
+func TestSimPortThatIsMistypedAtTheStartCanBeCorrected(t *testing.T) {
+	movingAt(t, []int{clientPort}, moveLevels, func(m move) {
+		m.must(m.reloadWarmFrom(strings.Replace(m.spec, "11211", "11212", 1)))
+		m.restartEmpty()
+		m.wantOwnItems("1")
+		m.begin()
+		m.wantPassed()
+	})
+}
+
+// n3 does not reach the old server, and has only its peers to go by.
+func TestSimWaitingControllerFollowsItsPeers(t *testing.T) {
+	movingAt(t, []int{clientPort}, moveLevels, func(m move) {
+		m.begin()
+		m.old.Kill()
+		m.restartEmpty()
+		m.net.Cut(m.n(3).ip, netip.MustParseAddrPort(m.old.String()).Addr())
+		m.old.Restart()
+		m.old.Set("k", "unswitched")
+		time.Sleep(5 * time.Second)
+		m.requireWarned("run attune import", "n1", "n2", "n3")
+		m.want(m.at(3), "set k 0 0 1\r\nv\r\n", "old server")
+	})
+}
+
+func TestSimOldServersThatReturnHideNoCacheThatIsInUse(t *testing.T) {
+	movingAt(t, []int{clientPort}, []consistency.Level{linearizable}, func(m move) {
+		m.begin()
+		m.old.Kill()
+		m.restartEmpty()
+		items := keys("used", 1100)
+		m.pour(m.n(1), items, "v", 100, time.Millisecond)
+		m.old.Restart()
+		m.old.Set("k", "old")
+		time.Sleep(3 * time.Second)
+		m.restartInTurn(m.n(2))
+		time.Sleep(3 * time.Second)
+		m.must(m.have(items[:20], "v"))
+		m.want(m.at(2), "get k\r\n", "END")
+		m.requireWarned("commands are not passed to them", "n1", "n2", "n3")
+
+		m.want(m.at(1), "flush_all\r\n", "OK")
+		time.Sleep(35 * time.Second)
+		m.wantPassed()
+		m.want(m.at(2), "get k\r\n", "old")
+	})
+}
