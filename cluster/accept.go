@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
@@ -58,7 +59,7 @@ func (c *Cluster) accept() {
 			// Most likely the process is out of file descriptors; some may be closed soon.
 			c.warnings.error("", "cannot accept peers", zap.Error(err))
 			wait = min(max(2*wait, 5*time.Millisecond), time.Second)
-			c.life.sleep(wait)
+			sleep.For(c.life.ctx, wait)
 			continue
 		}
 		wait = 0

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 const (
@@ -77,9 +79,7 @@ func (p *Port) Enter(ctx context.Context, kind byte, request []byte) (a Admissio
 			logged = time.Now()
 			c.log.Warn("not admitted to the cluster yet; if that lasts, attune show at a member says what to do", zap.Error(err))
 		}
-		select {
-		case <-time.After(enterEvery):
-		case <-ctx.Done():
+		if !sleep.For(ctx, enterEvery) {
 			return a, false, context.Cause(ctx)
 		}
 	}

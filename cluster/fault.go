@@ -13,6 +13,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/address"
 )
 
@@ -280,10 +281,7 @@ func (fs *faults) connect(ctx context.Context, name string) error {
 		return nil
 	}
 	if fs.silent(name) {
-		select {
-		case <-time.After(connectTimeout):
-		case <-ctx.Done():
-		}
+		sleep.For(ctx, connectTimeout)
 	}
 	return errFault
 }
@@ -301,7 +299,7 @@ func (fs *faults) apply(id uint64) error {
 	if lost {
 		return errFault
 	}
-	fs.life.sleep(hold)
+	sleep.For(fs.life.ctx, hold)
 	return nil
 }
 
@@ -310,7 +308,7 @@ func (fs *faults) apply(id uint64) error {
 func (fs *faults) applyIn(r *bufio.Reader, name string, class Class, kind byte, n int) (lost bool, err error) {
 	dropped, hold := fs.effectOn(name)
 	if r.Buffered() <= n {
-		fs.life.sleep(hold)
+		sleep.For(fs.life.ctx, hold)
 	}
 	switch {
 	case !dropped || (kind == kindResponse && !fs.partitioned(name)):

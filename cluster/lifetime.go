@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"sync"
-	"time"
 )
 
 // lifetime is the time from Open to Close, with the goroutines that Close waits for.
@@ -38,17 +37,6 @@ func (l *lifetime) end() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cancel()
-}
-
-// sleep waits for d, or until end is called.
-func (l *lifetime) sleep(d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	select {
-	case <-time.After(d):
-	case <-l.ctx.Done():
-	}
 }
 
 // signal sends on a channel of capacity 1 without blocking. It does nothing if a signal is already pending.

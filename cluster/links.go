@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // links are the sending ends of the connections to all peers. A link is made when it is first needed.
@@ -148,9 +149,7 @@ func (ls *links) awaitAndRespond(ctx context.Context, to, id uint64, status byte
 	f := frame{kind: kindResponse, body: body}
 	putResponse(&f, id, status)
 	for l.full(f) || (!l.send(f) && l.full(f)) { // another response may have filled the queue
-		select {
-		case <-time.After(5 * time.Millisecond):
-		case <-ctx.Done():
+		if !sleep.For(ctx, 5*time.Millisecond) {
 			l.send(f) // send counts the frame as dropped
 			return
 		}

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // The parts that need no network.
@@ -15,7 +17,7 @@ func TestNothingStartsAfterTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		life := newLifetime()
 		began := time.Now()
-		if !life.start(func() { life.sleep(time.Hour) }) {
+		if !life.start(func() { sleep.For(life.ctx, time.Hour) }) {
 			t.Error("does not start")
 		}
 		life.end()

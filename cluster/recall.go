@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // If Expect members restart without data, and their Join leads to no survivor, they would found a second cluster long
@@ -30,7 +32,7 @@ func (d *discovery) recall() {
 				_ = d.list.Load().SendBestEffort(to, d.encodeKnock(r.name, forRecall)) // the next round repeats it
 			}
 		}
-		d.life.sleep(recallEvery)
+		sleep.For(d.life.ctx, recallEvery)
 		if len(sought) == 0 {
 			select {
 			case <-d.members.lost:

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/warmfrom"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // This file connects the setting warm-from to the parts of a node.
@@ -75,7 +75,7 @@ func (n *Node) useOldFleet(ctx context.Context, spec string) error {
 	if former := n.old.Swap(old); former != nil {
 		former.Stop()
 		n.env.Background.Go(func() {
-			env.Sleep(n.env.Ctx, oldFleetGrace)
+			sleep.For(n.env.Ctx, oldFleetGrace)
 			former.Close()
 		})
 	}

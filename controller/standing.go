@@ -6,7 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // standingEvery is how often the standing follows the disks.
@@ -15,7 +15,7 @@ const standingEvery = 100 * time.Millisecond
 // followDisks keeps a controller that cannot write from harming its peers, until the controller ends.
 func (n *Node) followDisks(c *cluster.Cluster) {
 	var slow slowness
-	for env.Sleep(n.env.Ctx, standingEvery) {
+	for sleep.For(n.env.Ctx, standingEvery) {
 		slow.update(n.storage.DiskSpace.Slow(), n.env.Log)
 		c.SetDiskSlow(slow.why != nil)
 		was := c.Standing()

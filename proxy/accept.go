@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/proxy/reload"
 )
 
@@ -89,7 +90,7 @@ func (all *sessions) accept(pt *port, l net.Listener, r *reader) {
 			queue.notePause(now)
 		case err != nil:
 			pt.log.Warn("cannot accept a connection; raise the limit of open files if this repeats", zap.Error(err))
-			sleep(all.serving, acceptPause)
+			sleep.For(all.serving, acceptPause)
 			queue.notePause(now)
 		case p.counts.open.Add(1) > int64(p.o.MaxConns):
 			p.refuse(conn)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )
@@ -16,7 +17,7 @@ func (s *session) connect(a *attempt) (reused bool, err error) {
 	reused = r.stayAt(a.At, writes)
 	if !reused {
 		if settling := r.settling(a.At); settling > 0 {
-			sleep(s.ctx, settling)
+			sleep.For(s.ctx, settling)
 		}
 		reused = r.returnHome(a.At, writes)
 	}

@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/proxy/retry"
 )
 
@@ -75,7 +76,7 @@ func (x *execution) run() {
 		case retry.Release:
 			e = x.release(action)
 		case retry.Wait:
-			sleep(s.ctx, retry.Pause)
+			sleep.For(s.ctx, retry.Pause)
 			e = x.outcome(retry.Waited)
 		case retry.HangUp:
 			s.ended = true

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/address"
 	"github.com/attunekv/attune/internal/transport/mux"
 	"github.com/attunekv/attune/internal/transport/network"
@@ -181,7 +182,7 @@ func (c *controller) follow(ctx context.Context) {
 		if _, rejected := errors.AsType[*client.LoginError](err); rejected {
 			pause = reconnectAfter
 		}
-		sleep(ctx, pause)
+		sleep.For(ctx, pause)
 	}
 }
 

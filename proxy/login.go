@@ -6,6 +6,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )
@@ -100,7 +101,7 @@ func (s *session) atCurrent(try func(*attempt) error) error {
 			// A controller delays logins after a wrong password, so slowness is no reason to leave it.
 			err = try(new(retry.Single(s.port, c, retry.Reads, began)))
 		}
-		if err == nil || isRejection(err) || !sleep(s.ctx, retry.Pause) {
+		if err == nil || isRejection(err) || !sleep.For(s.ctx, retry.Pause) {
 			break
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/address"
 )
 
@@ -60,7 +61,7 @@ func (pt *port) followAll(ctx context.Context) {
 			}
 			return gone
 		})
-		if !sleep(ctx, pause) {
+		if !sleep.For(ctx, pause) {
 			return
 		}
 		pt.lookUpAll(ctx)

@@ -12,6 +12,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )
@@ -38,7 +39,7 @@ func (pt *port) payAll(ctx context.Context) {
 			case <-ctx.Done():
 			}
 		} else if pt.pay(ctx, pt.debts.some(maxPayment)) == 0 {
-			sleep(ctx, paymentPause)
+			sleep.For(ctx, paymentPause)
 		}
 	}
 	left := pt.debts.count.Load()

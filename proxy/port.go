@@ -13,6 +13,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )
@@ -73,7 +74,7 @@ func (pt *port) name() string { return pt.listeners[0].Addr().String() }
 // start lets the port serve clients, after a brief wait for what it needs to make the right first choice.
 func (pt *port) start(ctx context.Context) {
 	for end := time.Now().Add(firstStatesWait); !pt.canChoose() && time.Now().Before(end); {
-		if !sleep(ctx, time.Millisecond) {
+		if !sleep.For(ctx, time.Millisecond) {
 			break
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/fakedns"
 	"github.com/attunekv/attune/test/simnet"
@@ -64,7 +65,7 @@ func TestSlowLookupOfAControllerFinishes(t *testing.T) {
 		p := New(Options{})
 		defer p.names.Close()
 		p.names.Source = func(ctx context.Context, _ string) ([]netip.Addr, error) {
-			if !sleep(ctx, 5*time.Second) {
+			if !sleep.For(ctx, 5*time.Second) {
 				return nil, ctx.Err()
 			}
 			return []netip.Addr{netip.MustParseAddr("127.0.0.1")}, nil

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -80,7 +81,7 @@ func (c *controller) probe(ctx context.Context) {
 			result, wait = probed{roundTrip: slices.Min(recent), measured: true}, probeEvery
 		}
 		c.reportProbe(result)
-		sleep(ctx, probePause)
+		sleep.For(ctx, probePause)
 	}
 }
 

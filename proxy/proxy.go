@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/lookup"
 	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/proxy/cache"
@@ -158,7 +159,7 @@ func (p *Proxy) Try(ctx context.Context) error {
 			continue
 		}
 		for err := pt.ready(); err != nil; err = pt.ready() {
-			if !sleep(ctx, retry.Pause) {
+			if !sleep.For(ctx, retry.Pause) {
 				return err
 			}
 		}
@@ -178,15 +179,5 @@ func (p *Proxy) follow(ctx context.Context, following *sync.WaitGroup) {
 func (p *Proxy) awaitStart() {
 	for _, pt := range p.ports {
 		<-pt.started
-	}
-}
-
-// sleep waits for d, and returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
 	}
 }

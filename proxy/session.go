@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/rawio"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
@@ -277,7 +278,7 @@ func (s *session) awaitBlock(head, size int) bool {
 	}
 	// In a burst of large requests, memory is soon free again.
 	mayFit := int64(size) <= s.in.limit
-	for began := time.Now(); mayFit && time.Since(began) < retry.Patience; mayFit = sleep(s.ctx, memoryPause) {
+	for began := time.Now(); mayFit && time.Since(began) < retry.Patience; mayFit = sleep.For(s.ctx, memoryPause) {
 		if s.in.reserve(min(size, max(4*present, ownBuffer))) {
 			return true
 		}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 const (
@@ -28,7 +30,7 @@ type stall struct{ from, to time.Time }
 
 // watch notes that the process runs, until ctx ends.
 func (all *stalls) watch(ctx context.Context) {
-	for running := true; running; running = sleep(ctx, beatEvery) {
+	for running := true; running; running = sleep.For(ctx, beatEvery) {
 		all.mu.Lock()
 		all.noteLocked(time.Now())
 		all.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/address"
 	"github.com/attunekv/attune/internal/transport/mux"
 	"github.com/attunekv/attune/protocol"
@@ -69,11 +70,11 @@ func (c *controller) dialLane(ctx context.Context) (lane mux.Conn, err error) {
 // one, the trunk carries them on its main connection.
 func (c *controller) keepBulkLane(ctx context.Context, trunk *mux.Trunk) {
 	for c.joinBulkLane(ctx, trunk) != nil {
-		if !sleep(ctx, reconnectAfter) {
+		if !sleep.For(ctx, reconnectAfter) {
 			return
 		}
 	}
-	for sleep(ctx, probeEvery) {
+	for sleep.For(ctx, probeEvery) {
 		trunk.KeepAlive()
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/index"
 )
@@ -65,7 +66,7 @@ func (e *Engine) readRepair(ctx context.Context, key attune.Key, it attune.Item,
 			return attune.Item{}, nil
 		case time.Since(began) > repairLag: // a miss could deny a client its own write, which a newer one has replaced
 			return attune.Item{}, failure.CatchingUp
-		case !sleep(ctx, time.Millisecond):
+		case !sleep.For(ctx, time.Millisecond):
 			return attune.Item{}, context.Cause(ctx)
 		}
 		it = current

@@ -5,6 +5,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // catchUp ends Engine.returning once this member has all that was committed during its absence. That it knows a leader
@@ -33,9 +34,7 @@ func (e *Engine) knowsExpiry() bool {
 // poll waits until done returns true. It returns false if the engine is closed first.
 func (e *Engine) poll(done func() bool) bool {
 	for !done() {
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-e.ctx.Done():
+		if !sleep.For(e.ctx, 10*time.Millisecond) {
 			return false
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/ordered/machine"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/wire"
 )
 
@@ -39,9 +40,7 @@ func (e *Engine) join() {
 		e.updateProof()
 		e.outliveRestarts()
 		e.updateAdvice()
-		select {
-		case <-time.After(joinEvery):
-		case <-e.ctx.Done():
+		if !sleep.For(e.ctx, joinEvery) {
 			return
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 const (
@@ -76,8 +78,5 @@ func (e *Engine) saveOffset(offset int64) {
 		return
 	}
 	e.log.Debug("cannot save the offset of the wall clock", zap.Error(err)) // the engine reports a disk that is full or has failed
-	select {
-	case <-time.After(offsetRetry):
-	case <-e.ctx.Done():
-	}
+	sleep.For(e.ctx, offsetRetry)
 }

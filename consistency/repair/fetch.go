@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -195,9 +196,7 @@ func (f *Fetcher) serve(ctx context.Context, _ uint64, body []byte) ([]byte, err
 		if !behind {
 			return []byte{answerOther}, nil
 		}
-		select {
-		case <-time.After(fetchPoll):
-		case <-ctx.Done():
+		if !sleep.For(ctx, fetchPoll) {
 			return nil, context.Cause(ctx)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -177,10 +178,8 @@ func (f *feed) follow(ctx context.Context, holder uint64, shards []int, begun ch
 	} else {
 		_ = send(watchMessage{Lost: 1}, true) // the real number is unknown; send fails only if ctx has ended
 	}
-	select {
-	case <-time.After(movedEvery):
+	if sleep.For(ctx, movedEvery) {
 		_ = f.subscribe(ctx, shards) // it keeps retrying
-	case <-ctx.Done():
 	}
 }
 

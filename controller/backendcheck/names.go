@@ -10,7 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/address"
 	"github.com/attunekv/attune/internal/transport/lookup"
 )
@@ -38,7 +38,7 @@ func (n *Names) Warnings() []string {
 func (n *Names) Run(ctx context.Context, log *zap.Logger, r Resolver, inUse func() []string) {
 	var checked []string
 	var due time.Time
-	for ; ctx.Err() == nil; env.Sleep(ctx, time.Second) {
+	for ; ctx.Err() == nil; sleep.For(ctx, time.Second) {
 		names := slices.Compact(slices.Sorted(slices.Values(inUse())))
 		if slices.Equal(names, checked) && time.Now().Before(due) {
 			continue

@@ -13,8 +13,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/kvadapter"
 )
@@ -175,7 +175,7 @@ func (s *Sharing) servers() (all []kvadapter.Batcher) {
 // the names of the members, including those that c does not know, and whether there are no further ones.
 func (s *Sharing) Run(ctx context.Context, log *zap.Logger, c *cluster.Cluster, self string, counted func() (names []string, complete bool)) {
 	logged, servers := "", len(s.servers())
-	for ; ctx.Err() == nil; env.Sleep(ctx, membersEvery) {
+	for ; ctx.Err() == nil; sleep.For(ctx, membersEvery) {
 		if n := len(s.servers()); n != servers { // a removed server stays in use until its records have moved
 			servers = n
 			s.ServersChanged()

@@ -144,16 +144,6 @@ func (e *Env) AwaitResume() {
 	}
 }
 
-// Sleep waits for d, and returns false if ctx ends first.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // ErrOpening is the readiness error until the node has joined or bootstrapped its cluster.
 var ErrOpening = errors.New("looking for the other controllers")
 

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -42,7 +42,7 @@ func (srv *Server) WatchOutages(check OutageFunc, reachesMajority func(context.C
 	o := &srv.outage
 	o.check = check // sessions read it only after since is set
 	strictest := readrule.Rule{Level: consistency.Linearizable, HasLevel: true}
-	for env.Sleep(srv.env.Ctx, outageEvery) {
+	for sleep.For(srv.env.Ctx, outageEvery) {
 		o.unfit.Store(unfit())
 		switch since := o.since.Load(); {
 		case check(&strictest, 0) == nil:

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // While the process is stopped, the kernel still accepts connections and commands. So the server counts its pauses, and
@@ -33,7 +34,7 @@ type pauses struct {
 
 // watch notes that the process runs, and calls onResume after each pause, until the controller ends.
 func (p *pauses) watch(onResume func()) {
-	for seen := p.note(); env.Sleep(p.env.Ctx, beatEvery); {
+	for seen := p.note(); sleep.For(p.env.Ctx, beatEvery); {
 		p.env.AwaitResume()
 		if n := p.note(); n != seen {
 			seen = n

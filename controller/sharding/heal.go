@@ -9,9 +9,9 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // If half of the voters of the metadata group restart without their data, it has lost its quorum for good. Once all
@@ -37,7 +37,7 @@ type forgetter interface {
 // heal gives the metadata group its quorum back whenever that needs no operator, until the manager closes.
 func (pl *planner) heal() {
 	group, ok := pl.meta.Group.(forgetter)
-	for ok && env.Sleep(pl.ctx, time.Second) {
+	for ok && sleep.For(pl.ctx, time.Second) {
 		if group.Forgotten() == nil {
 			continue
 		}

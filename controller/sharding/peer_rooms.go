@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/report/health"
 	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // This file follows the room that peers have. A controller asks only for what it acts on:
@@ -60,7 +60,7 @@ func (set *Set) FollowRooms() {
 	var lasting []*shard.Shard
 	var changed, checked time.Time
 	evicts := func(sh *shard.Shard) bool { return !sh.Replica.Values.Forgets() || sh.Replica.Policy.Evicts() }
-	for env.Sleep(set.env.Ctx, offersEvery) {
+	for sleep.For(set.env.Ctx, offersEvery) {
 		if now := slices.DeleteFunc(slices.Collect(set.Serving()), evicts); !slices.Equal(now, lasting) {
 			lasting, changed = now, time.Now()
 		}

@@ -15,10 +15,10 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/report/loss"
 	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/wire"
 )
 
@@ -53,7 +53,7 @@ func (pl *planner) recover(ctx context.Context) (string, error) {
 		default:
 			return strings.Join(done, "\n"), nil
 		}
-		if !env.Sleep(ctx, decideEvery) {
+		if !sleep.For(ctx, decideEvery) {
 			return "", errors.New(strings.Join(append(done, "not all shards are served yet: see attune show shards, and repeat this command"), "\n"))
 		}
 	}
@@ -122,7 +122,7 @@ func (pl *planner) continueWith(ctx context.Context, members []cluster.Member, s
 		return err
 	}
 	for pl.meta.Sync(ctx) != nil || len(pl.reports(ctx, peers.LiveMembers(pl.c))) < len(members) {
-		if !env.Sleep(ctx, decideEvery) {
+		if !sleep.For(ctx, decideEvery) {
 			return errors.New("the live controllers have not formed the new cluster yet: see attune show, and repeat this command")
 		}
 	}

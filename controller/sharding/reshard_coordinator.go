@@ -14,11 +14,11 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // progress is the coordinator's progress in an attempt.
@@ -58,7 +58,7 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 			p.abort(err)
 		}
 		c.evicted.Add(old.Replica.Stats().Evicted - before)
-		for !p.manager.live.Load() && env.Sleep(p.ctx, outcomeEvery) {
+		for !p.manager.live.Load() && sleep.For(p.ctx, outcomeEvery) {
 		}
 		c.err = context.Cause(p.ctx)
 	})
@@ -171,14 +171,14 @@ func (r *resharder) coordinate(p *participation, old *shard.Shard, progress *pro
 	}
 	// A proposal may be lost with the leader of the metadata group. To repeat it is safe, as the first outcome wins.
 	holds := func() bool { return r.shards.gate.State() == route.GateHolding }
-	for p.propose(committed) != nil && env.Sleep(p.ctx, peersEvery) && holds() {
+	for p.propose(committed) != nil && sleep.For(p.ctx, peersEvery) && holds() {
 	}
 	return nil
 }
 
 // awaitShards returns when the new shards are served on all controllers, and have room for the copies.
 func (r *resharder) awaitShards(p *participation) error {
-	for since := time.Now(); env.Sleep(p.ctx, reconcileEvery); {
+	for since := time.Now(); sleep.For(p.ctx, reconcileEvery); {
 		all, _ := r.callStep(p.ctx, p.Members, stepStatus, nil)
 		switch {
 		case !slices.ContainsFunc(p.Members, func(m cluster.Member) bool { return !all[m.ID].Ready }):

@@ -6,7 +6,7 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -37,7 +37,7 @@ func (r *resharder) roomFor(a *attempt, old *replica.Replica) *copyRoom {
 // the items grow no further, and this controller must not decide alone.
 func (r *resharder) watchMemory(p *participation, old *replica.Replica) {
 	for !p.manager.servesAll() { // an attempt whose shards do not start must cost no items
-		if !env.Sleep(p.ctx, copyMemoryEvery) {
+		if !sleep.For(p.ctx, copyMemoryEvery) {
 			return
 		}
 	}
@@ -58,7 +58,7 @@ func (r *resharder) watchMemory(p *participation, old *replica.Replica) {
 	}
 	err := awaitEvictions(p.ctx, adjust)
 	p.hasRoom.Store(err == nil)
-	for err == nil && env.Sleep(p.ctx, copyMemoryEvery) && p.held.Load() == nil {
+	for err == nil && sleep.For(p.ctx, copyMemoryEvery) && p.held.Load() == nil {
 		adjust()
 		err = room.checkGrowth()
 	}

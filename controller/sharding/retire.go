@@ -13,9 +13,9 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // This file closes and deletes the replicas that the map has given to other controllers.
@@ -37,7 +37,7 @@ func (mgr *Manager) retire(rep *localReplica) {
 		rep.on(successorsServe)
 		mgr.mu.Unlock()
 	}
-	if !env.Sleep(mgr.ctx, mgr.gracePeriod(rep)) {
+	if !sleep.For(mgr.ctx, mgr.gracePeriod(rep)) {
 		return
 	}
 	if complete {
@@ -105,7 +105,7 @@ func (mgr *Manager) passedValues(rep *localReplica) bool {
 		mgr.env.Log.Warn("giving up a replica on request, although no other has confirmed that it has its values", zap.Int("shard", rep.number), zap.Error(err))
 		return true
 	}
-	if err != nil && env.Sleep(mgr.ctx, handoverRound) {
+	if err != nil && sleep.For(mgr.ctx, handoverRound) {
 		mgr.env.Log.Warn("a replica that has moved is kept until another has its values", zap.Int("shard", rep.number), zap.Error(err))
 	}
 	return err == nil
@@ -149,7 +149,7 @@ func (mgr *Manager) await(rep *localReplica, holds func(*localReplica) bool) boo
 		if holds(rep) {
 			return true
 		}
-		if !env.Sleep(mgr.ctx, decideEvery) {
+		if !sleep.For(mgr.ctx, decideEvery) {
 			break
 		}
 	}
@@ -182,7 +182,7 @@ func (mgr *Manager) cleanUp(number int) {
 		if _, complete := mgr.successors(number); complete {
 			break
 		}
-		if !env.Sleep(mgr.ctx, decideEvery) {
+		if !sleep.For(mgr.ctx, decideEvery) {
 			return
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // settleTimeout is how long a resharding or a migration waits to begin, so that a script's previous step does not fail
@@ -35,7 +35,7 @@ func unsettled(err error) bool {
 // settle calls try until it returns true, settleTimeout has passed, or ctx ends.
 func settle(ctx context.Context, try func() (settled bool)) {
 	for began := time.Now(); !try(); {
-		if time.Since(began) >= settleTimeout || !env.Sleep(ctx, decideEvery) {
+		if time.Since(began) >= settleTimeout || !sleep.For(ctx, decideEvery) {
 			return
 		}
 	}

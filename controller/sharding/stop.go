@@ -14,10 +14,10 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/report/loss"
 	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // A controller without a data directory loses its replicas when it exits. So it first reports that it is stopping, and
@@ -57,7 +57,7 @@ func (mgr *Manager) handOverLastCopies(ctx context.Context) error {
 			logged = true
 			mgr.env.Log.Info("handing over the last copy of shards before the stop", zap.Ints("shards", last))
 		}
-		if why == nil && !env.Sleep(ctx, reconcileEvery) {
+		if why == nil && !sleep.For(ctx, reconcileEvery) {
 			why = context.Cause(ctx)
 		}
 		if why != nil {

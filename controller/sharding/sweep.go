@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -38,7 +38,7 @@ func (s *sweeper) await() {
 // move. It returns when the manager closes.
 func (mgr *Manager) sweep() {
 	retry := sweepEvery
-	for pause := sweepEvery; env.Sleep(mgr.ctx, pause); {
+	for pause := sweepEvery; sleep.For(mgr.ctx, pause); {
 		pause = sweepEvery
 		if mgr.Health() != nil || mgr.sweeper.done.Swap(true) {
 			continue

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/servers/oldfleet"
 	"github.com/attunekv/attune/replica/values"
 )
@@ -162,7 +162,7 @@ func (o *Fleet) outlastRemovals(ctx context.Context) error {
 	for sh := range o.shards() {
 		engine, gossips := sh.Engine.(gossiper)
 		for gossips && engine.Before().Millis() <= o.passage.lastRemoval()+margin.Milliseconds() {
-			if !env.Sleep(ctx, margin) {
+			if !sleep.For(ctx, margin) {
 				return context.Cause(ctx)
 			}
 		}

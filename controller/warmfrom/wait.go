@@ -10,8 +10,8 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/servers/oldfleet"
 )
 
@@ -55,7 +55,7 @@ func (o *Fleet) areSilent(ctx context.Context) bool {
 		if slices.ContainsFunc(o.lookAtAll(), responded) {
 			return false
 		}
-		if !env.Sleep(ctx, silenceLimit/10) {
+		if !sleep.For(ctx, silenceLimit/10) {
 			break
 		}
 	}
@@ -65,7 +65,7 @@ func (o *Fleet) areSilent(ctx context.Context) bool {
 // Wait calls reopen when the move has to begin, and returns after [Fleet.Stop]. reopen replaces o as a reload does.
 func (o *Fleet) Wait(reopen func() error) {
 	var recountAt time.Time
-	for env.Sleep(o.ctx, markersEvery) {
+	for sleep.For(o.ctx, markersEvery) {
 		if !o.env.Opened.Load() {
 			continue
 		}

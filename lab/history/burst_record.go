@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // Bursts sends two or three commands for one key on each of a few connections at the same time, to one controller or to
@@ -38,7 +40,7 @@ func (r *Recorder) bursts(ctx context.Context) {
 			workers[0].attempt(ctx, Op{Kind: Set, Key: r.Workload.key(0, n+burstLead), Value: burstFirst})
 		}
 		burst(ctx, workers, burstOps(random, r.Workload.key(0, n)))
-		pause(ctx, r.Pause)
+		sleep.For(ctx, r.Pause)
 	}
 }
 
@@ -109,7 +111,7 @@ func burst(ctx context.Context, workers []*worker, connections [][]Op) {
 			}
 			reading.Wait()
 			if w.rand.IntN(2) == 0 {
-				pause(ctx, time.Duration(w.rand.Int64N(int64(time.Millisecond))))
+				sleep.For(ctx, time.Duration(w.rand.Int64N(int64(time.Millisecond))))
 			}
 			w.sendInTurn(ctx, ops, read)
 		})

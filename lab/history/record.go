@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // Target is a controller to which clients connect.
@@ -189,7 +191,7 @@ func (r *Recorder) client(ctx context.Context, n int) {
 		}
 		gen.Observe(op, out)
 		if r.Pause > 0 {
-			pause(ctx, time.Duration(w.rand.Int64N(int64(2*r.Pause))))
+			sleep.For(ctx, time.Duration(w.rand.Int64N(int64(2*r.Pause))))
 		}
 	}
 }
@@ -208,7 +210,7 @@ func (w *worker) attempt(ctx context.Context, op Op) (out Outcome, answered bool
 		w.wary = true
 	}
 	w.moveOn()
-	pause(ctx, afterUnknown)
+	sleep.For(ctx, afterUnknown)
 	return out, false
 }
 
@@ -253,15 +255,6 @@ func (w *worker) disconnect() {
 	if w.conn != nil {
 		w.conn.Close()
 		w.conn = nil
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-t.C:
 	}
 }
 
@@ -326,7 +319,7 @@ func Read(ctx context.Context, target Target, key string) (Outcome, error) {
 		} else {
 			last.Value = err.Error()
 		}
-		pause(ctx, afterUnknown)
+		sleep.For(ctx, afterUnknown)
 	}
 	return last, errors.New(target.Name + " does not respond to a get of " + key + ": " + last.Value)
 }

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // Survey is the content of all controllers at a time without writes.
@@ -41,7 +43,7 @@ func (r *Recorder) Settle(ctx context.Context, targets []Target, keys []string) 
 		if err == nil || ctx.Err() != nil {
 			return s, err
 		}
-		pause(ctx, 5*time.Millisecond)
+		sleep.For(ctx, 5*time.Millisecond)
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 const (
@@ -79,7 +81,7 @@ func (n *Network) serve(dialer *wire, to, target string) {
 	l := link{from, to}
 	err = n.open(ctx.Done(), l)
 	if err == nil {
-		pauseFor(ctx, n.delay(l))
+		sleep.For(ctx, n.delay(l))
 		err = n.forward(ctx, cancel, l, class, hello, r, dialer, target)
 	}
 	if errors.Is(err, errReset) {
@@ -154,7 +156,7 @@ func (n *Network) forwardResponses(ctx context.Context, l link, class byte, acce
 			return err
 		}
 		if class == bulk {
-			pauseFor(ctx, n.delay(links[1]))
+			sleep.For(ctx, n.delay(links[1]))
 		}
 		if _, err := dialer.Write(b[:k]); err != nil {
 			return err
@@ -267,18 +269,6 @@ func readFrame(r *bufio.Reader, most uint32) ([]byte, error) {
 func gone(err error) bool {
 	var op *net.OpError
 	return err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF) || errors.As(err, &op)
-}
-
-func pauseFor(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
 }
 
 // queue has the frames of a connection until they are due.

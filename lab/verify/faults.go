@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/lab/testbed"
 )
@@ -208,7 +209,7 @@ func (l *Local) injectFaults(ctx context.Context, seed uint64, jobs []*job, note
 		span = min(span, time.Until(end)/6)
 	}
 	for b.planned = range plan(seed, len(l.kinds), len(l.Nodes), span) {
-		wait(ctx, b.rest)
+		sleep.For(ctx, b.rest)
 		if ctx.Err() != nil {
 			break
 		}
@@ -219,13 +220,6 @@ func (l *Local) injectFaults(ctx context.Context, seed uint64, jobs []*job, note
 		}
 	}
 	return b.done, nil
-}
-
-func wait(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 func (b *injector) now() int64 { return b.jobs[0].rec.Now() }
@@ -307,7 +301,7 @@ func (b *injector) kill(ctx context.Context) error {
 	}
 	err = b.one.Kill()
 	b.kills = append(b.kills, kill{b.one.Name, b.now(), placement})
-	wait(ctx, b.lasts)
+	sleep.For(ctx, b.lasts)
 	return errors.Join(err, b.one.Start())
 }
 
@@ -324,7 +318,7 @@ func (b *injector) pause(ctx context.Context) error {
 	if err := b.one.Pause(); err != nil {
 		return err
 	}
-	wait(ctx, b.lasts)
+	sleep.For(ctx, b.lasts)
 	return b.one.Resume()
 }
 
@@ -353,7 +347,7 @@ func (b *injector) partition(ctx context.Context) error {
 			b.Net.Cut(other, one)
 		}
 	}
-	wait(ctx, b.lasts)
+	sleep.For(ctx, b.lasts)
 	return nil
 }
 
@@ -362,7 +356,7 @@ func (b *injector) slow(ctx context.Context) error {
 	delay := time.Duration(5+b.dice%50) * time.Millisecond
 	b.begin("delay frames by about %v", delay)
 	b.Net.All(b.Names(), testbed.Rule{Delay: delay / 2, Jitter: delay})
-	wait(ctx, b.lasts)
+	sleep.For(ctx, b.lasts)
 	return nil
 }
 
@@ -371,7 +365,7 @@ func (b *injector) lossy(ctx context.Context) error {
 	share := 0.05 + float64(b.dice%20)/100
 	b.begin("drop %.0f %% of the frames, duplicate and reorder as many", share*100)
 	b.Net.All(b.Names(), testbed.Rule{Drop: share, Duplicate: share, Reorder: share, Jitter: 10 * time.Millisecond})
-	wait(ctx, b.lasts)
+	sleep.For(ctx, b.lasts)
 	return nil
 }
 
@@ -388,7 +382,7 @@ func (b *injector) clock(ctx context.Context) error {
 	}
 	b.begin("the clock of %s is %v %s", b.one.Name, off, way)
 	err := b.one.Fault(url.Values{"kind": {"clock"}, "offset": {(sign * off).String()}, "for": {"1h"}})
-	wait(ctx, b.lasts)
+	sleep.For(ctx, b.lasts)
 	return errors.Join(err, b.one.Fault(nil))
 }
 
@@ -406,16 +400,16 @@ func (b *injector) backend(ctx context.Context) error {
 		b.begin("the backend of %s hangs", b.one.Name)
 		err = m.Pause()
 		if err == nil {
-			wait(ctx, b.lasts)
+			sleep.For(ctx, b.lasts)
 			err = m.Resume()
 		}
 	} else {
 		b.begin("kill and restart the backend of %s, which loses its items", b.one.Name)
 		err = m.Kill()
 		noticed := time.Now().Add(lossNoticedAfter)
-		wait(ctx, b.lasts)
+		sleep.For(ctx, b.lasts)
 		err = errors.Join(err, m.Start())
-		wait(ctx, time.Until(noticed))
+		sleep.For(ctx, time.Until(noticed))
 	}
 	// A set that failed in this backend may have been read before it was undone.
 	for _, j := range b.jobs {

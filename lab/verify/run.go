@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/lab/testbed"
 )
@@ -403,10 +404,7 @@ func (r *run) survey(ctx context.Context) {
 			patience = 0
 		}
 	}
-	select {
-	case <-time.After(moment):
-	case <-ctx.Done():
-	}
+	sleep.For(ctx, moment)
 	for _, j := range r.jobs {
 		if j.final == nil || !history.Leaderless(j.space.Level) {
 			continue

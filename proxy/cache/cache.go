@@ -19,6 +19,7 @@ import (
 	"github.com/maypok86/otter/v2"
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/loan"
 )
 
@@ -88,7 +89,7 @@ func New(bytes int64, clock func() time.Duration, log *zap.Logger) *Cache {
 
 // Run closes unused scopes until ctx ends, and then ends all pipes. No scope may be used from then on.
 func (c *Cache) Run(ctx context.Context) {
-	for sleep(ctx, unusedFor) {
+	for sleep.For(ctx, unusedFor) {
 		c.tidy()
 	}
 	c.stop()
@@ -132,15 +133,5 @@ func (c *Cache) noteRefusal(why Refusal) {
 	if !c.warned[why] {
 		c.warned[why] = true
 		c.log.Warn("cache is set, but controllers do not lend", zap.String("reason", string(why)))
-	}
-}
-
-// sleep waits for d, and returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

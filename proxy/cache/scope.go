@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/loan"
 )
 
@@ -109,7 +110,7 @@ func (s *Scope) queueLocked(to *loan.Pipe, want *loan.Message) {
 	}
 	s.gathers = true
 	s.cache.running.Go(func() {
-		sleep(s.ctx, gather)
+		sleep.For(s.ctx, gather)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.gathers = false
@@ -133,7 +134,7 @@ func (s *Scope) feedLocked(l Lender) *feed {
 			s.cache.noteRefusal(why)
 			pause = refusedPause
 		}
-		sleep(s.ctx, pause)
+		sleep.For(s.ctx, pause)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		delete(s.feeds, l)

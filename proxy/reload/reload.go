@@ -27,6 +27,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 const (
@@ -99,9 +101,7 @@ func (r *Reloader) reload(ctx context.Context) error {
 			return err
 		}
 		r.Log.Info("the reload waits", zap.Error(err))
-		select {
-		case <-time.After(attemptPause):
-		case <-ctx.Done():
+		if !sleep.For(ctx, attemptPause) {
 			return ctx.Err()
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/resource/timeslice"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
@@ -103,7 +104,7 @@ func (st *servers) Check(ctx context.Context, maxAge time.Duration) { st.auditor
 
 // watch polls until ctx ends.
 func (a *auditor) watch(ctx context.Context) {
-	for wasBlocked := false; ctx.Err() == nil; sleep(ctx, pollEvery) {
+	for wasBlocked := false; ctx.Err() == nil; sleep.For(ctx, pollEvery) {
 		a.poll(ctx, pollEvery/2)
 		_, why := a.st.missing.Completeness()
 		switch {
@@ -324,7 +325,7 @@ func (a *auditor) awaitRoom(ctx context.Context) {
 	}
 	overfull := func() bool { return st.room.BackendExcess() > st.Capacity()/boundMargin }
 	for began := time.Now(); overfull() && time.Since(began) < moveDelay && ctx.Err() == nil; {
-		sleep(ctx, pollEvery/10)
+		sleep.For(ctx, pollEvery/10)
 	}
 }
 

@@ -169,14 +169,6 @@ func wake(c chan struct{}) {
 	}
 }
 
-// sleep waits for d, or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
-
 func (st *common) Load(h attune.KeyHash) (text []byte, rec kvadapter.Record) {
 	if loader, ok := st.backend.(kvadapter.Loader); ok {
 		text, rec, _ = loader.Load(h, nil)

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 )
@@ -37,7 +38,7 @@ func (st *servers) awaitInheritedRoom(ctx context.Context) {
 		if excess <= capacity/inheritedTolerance {
 			return
 		}
-		sleep(ctx, sweepPause)
+		sleep.For(ctx, sweepPause)
 	}
 }
 
@@ -57,7 +58,7 @@ func (st *servers) sweepInherited(ctx context.Context, servers kvadapter.Inherit
 			continue
 		}
 		if overflowed || st.confirmInherited(ctx) {
-			sleep(ctx, st.deleteInherited(ctx, servers))
+			sleep.For(ctx, st.deleteInherited(ctx, servers))
 		}
 		h.Claimed.Store(false)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/replica/index"
 )
 
@@ -31,7 +32,7 @@ func (st *servers) predatesStart(e *index.Entry) bool {
 // fitKeys drops the provisional texts that exceed the memory limit, until ctx ends.
 func (st *servers) fitKeys(ctx context.Context) {
 	var left int64
-	for added := time.Now(); ctx.Err() == nil; sleep(ctx, pollEvery) {
+	for added := time.Now(); ctx.Err() == nil; sleep.For(ctx, pollEvery) {
 		if st.room.Provisional.Load() > left {
 			added = time.Now()
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/replica/index"
 )
 
@@ -239,7 +240,7 @@ func (m *Missing) AwaitAudit(ctx context.Context) error {
 		if o := m.Outlook(); !o.AuditDue || o.Down != nil {
 			return o.Down
 		}
-		sleep(ctx, pollEvery)
+		sleep.For(ctx, pollEvery)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}

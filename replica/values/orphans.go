@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/resource/timeslice"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
@@ -165,7 +166,7 @@ func (c *cleaner) runDurable(ctx context.Context, log *zap.Logger, persisted fun
 		if err != nil && ctx.Err() == nil {
 			log.Warn("cleanup of the backend failed; retrying", zap.Error(err))
 			c.missed.Store(true)
-			sleep(ctx, reclaimRetry)
+			sleep.For(ctx, reclaimRetry)
 		}
 	}
 }
@@ -199,7 +200,7 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 		switch {
 		case errors.Is(err, errSaving):
 			wake(c.urgent)
-			sleep(ctx, time.Second)
+			sleep.For(ctx, time.Second)
 			continue
 		case n > 0:
 			pause = minCleanupPause
@@ -218,7 +219,7 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 // asked. A sweep of shared servers spares the young orphans.
 func (c *cleaner) awaitUnshared(ctx context.Context) {
 	for began := time.Now(); c.shared() && time.Since(began) < sharedDelay && ctx.Err() == nil; {
-		sleep(ctx, sharedDelay/100)
+		sleep.For(ctx, sharedDelay/100)
 	}
 }
 
@@ -312,7 +313,7 @@ func (c *cleaner) sweep(ctx context.Context, isOrphan func(attune.KeyHash, kvada
 		seen++
 		if seen%sweepChunk == 0 {
 			flush()
-			sleep(ctx, sweepPause)
+			sleep.For(ctx, sweepPause)
 		}
 		return failed == nil
 	}

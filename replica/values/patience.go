@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -65,7 +66,7 @@ func (j *Job) awaitRetry(ctx context.Context, lastTry time.Time) bool {
 	ctx, cancel := context.WithDeadline(ctx, lastTry)
 	defer cancel()
 	for !j.givenUp && time.Until(lastTry) >= retryEvery && ctx.Err() == nil {
-		sleep(ctx, retryEvery)
+		sleep.For(ctx, retryEvery)
 		if j.fleet == nil {
 			return true
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/replica/index"
 )
 
@@ -89,7 +90,7 @@ func (k *renewer) run(ctx context.Context) {
 				senders.Go(func() { k.sendDue(ctx, r) })
 			}
 		}
-		sleep(ctx, renewPace)
+		sleep.For(ctx, renewPace)
 	}
 }
 

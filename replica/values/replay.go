@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/resource/spill"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
@@ -161,6 +162,6 @@ func (st *servers) storeAbsent(ctx context.Context, recs []Content) (failed erro
 // awaitReplay returns after EndReplay, or when ctx ends. Before that, the index is older than the records.
 func (st *servers) awaitReplay(ctx context.Context) {
 	for st.Replaying() && ctx.Err() == nil {
-		sleep(ctx, sweepPause)
+		sleep.For(ctx, sweepPause)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/network"
 )
 
@@ -114,9 +115,7 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		return &net.OpError{Op: "dial", Net: "tcp", Addr: net.TCPAddrFromAddrPort(to), Err: err}
 	}
 	for wait := h.roundTrip(to.Addr()); ; wait = connectAgainAfter {
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !sleep.For(ctx, wait) {
 			if ctx.Err() == context.Canceled {
 				return nil, failed(context.Canceled)
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/journal"
 	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // With a data directory, a member is the same origin after a restart, with all of its data. So local changes are sent
@@ -169,9 +170,7 @@ func (k *Core) Journaled(ctx context.Context) error {
 			return nil
 		}
 		k.state.Wake()
-		select {
-		case <-time.After(time.Millisecond):
-		case <-ctx.Done():
+		if !sleep.For(ctx, time.Millisecond) {
 			return context.Cause(ctx)
 		}
 	}

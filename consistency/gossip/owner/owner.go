@@ -40,6 +40,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 const (
@@ -330,10 +331,7 @@ func (r *Router) postpone(t *routedCall, wait, least time.Duration) {
 		t.deadline = end
 	}
 	r.spawn(func() {
-		select {
-		case <-time.After(wait):
-		case <-r.ctx.Done():
-		}
+		sleep.For(r.ctx, wait)
 		r.resume(t)
 	})
 }

@@ -5,6 +5,8 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // Limiter limits the rate of some background work of a controller, in units such as bytes, so that it does
@@ -56,9 +58,7 @@ type limited struct {
 func (l *limited) Read(b []byte) (int, error) {
 	// Wait in steps, as the rate may be raised meanwhile.
 	for wait := l.Take(0); wait > minWait; wait = l.Take(0) {
-		select {
-		case <-time.After(min(wait, time.Second)):
-		case <-l.ctx.Done():
+		if !sleep.For(l.ctx, min(wait, time.Second)) {
 			return 0, context.Cause(l.ctx)
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"os"
 	"runtime"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 const (
@@ -59,9 +61,7 @@ type meter struct {
 
 // next waits for lookEvery, and returns how many cores the process has used since the last call. It returns 0 if ctx ends first.
 func (m *meter) next(ctx context.Context) (cores float64) {
-	select {
-	case <-time.After(lookEvery):
-	case <-ctx.Done():
+	if !sleep.For(ctx, lookEvery) {
 		return 0
 	}
 	before := *m

@@ -11,6 +11,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 const (
@@ -46,10 +48,8 @@ func Retry(ctx context.Context, list func() error) error {
 		if !errors.Is(err, ErrBusy) || time.Since(start) > maxWait {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, pause) {
 			return context.Cause(ctx)
-		case <-time.After(pause):
 		}
 	}
 }

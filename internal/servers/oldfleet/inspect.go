@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/servers/clienthash"
 )
 
@@ -166,9 +167,7 @@ func (s *Server) FindStrangers(ctx context.Context, watch time.Duration, own fun
 		if err != nil {
 			return err
 		}
-		select {
-		case <-time.After(watch):
-		case <-ctx.Done():
+		if !sleep.For(ctx, watch) {
 			return context.Cause(ctx)
 		}
 		clients, err := c.clients()

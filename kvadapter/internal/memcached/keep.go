@@ -4,6 +4,8 @@ import (
 	"context"
 	"math"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // longestRelative is the largest exptime, in seconds, that memcached counts from now. A
@@ -55,9 +57,6 @@ func (s *memcachedServer) reclaim() {
 	s.Tasks.Run(&s.reclaiming, func(ctx context.Context) {
 		// If the crawler is busy, the next rejected record triggers a retry.
 		_ = s.ask(ctx, "lru_crawler crawl all", s.timeout, func([]byte) (more bool, err error) { return false, nil })
-		select {
-		case <-time.After(reclaimPause):
-		case <-ctx.Done():
-		}
+		sleep.For(ctx, reclaimPause)
 	})
 }

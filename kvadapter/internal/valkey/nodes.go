@@ -11,6 +11,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
@@ -128,10 +129,8 @@ func (s *valkeySite) layout(ctx context.Context) (*valkeyLayout, error) {
 		if time.Since(start) > layoutTimeout {
 			return nil, s.Unavailable(fmt.Sprintf("the keys of primary %s of the Cluster cannot be listed: it has failed, or receives its first slot", l.absent))
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, layoutPause) {
 			return nil, context.Cause(ctx)
-		case <-time.After(layoutPause):
 		}
 	}
 }

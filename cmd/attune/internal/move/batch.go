@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 const (
@@ -105,10 +106,7 @@ func (b *batch) send(ctx context.Context, c *client.Client, count func(key, repl
 			return err
 		}
 		if err != nil {
-			select {
-			case <-time.After(restorePause):
-			case <-ctx.Done():
-			}
+			sleep.For(ctx, restorePause)
 		}
 	}
 	return nil

@@ -23,6 +23,7 @@ import (
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/internal/files/snapshot"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/servers/oldfleet"
 )
 
@@ -136,10 +137,7 @@ func (e *exporter) run(ctx context.Context, out io.Writer, at *admin.Client, fol
 			if err := e.removeChanged(ctx); err != nil {
 				return err
 			}
-			select {
-			case <-ctx.Done():
-			case <-time.After(10 * time.Millisecond):
-			}
+			sleep.For(ctx, 10*time.Millisecond)
 		}
 	}
 	if e.refused > 0 || e.missing > 0 || e.shortened > 0 || evicted > 0 {
@@ -260,10 +258,8 @@ func (e *exporter) send(ctx context.Context, batch []oldfleet.Request) error {
 			return failed
 		}
 		batch = again
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, restorePause) {
 			return context.Cause(ctx)
-		case <-time.After(restorePause):
 		}
 	}
 }

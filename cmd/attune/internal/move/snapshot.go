@@ -26,6 +26,7 @@ import (
 	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/internal/files/snapshot"
 	"github.com/attunekv/attune/internal/files/userinput"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // NewSnapshotCommand returns `attune snapshot`. release is the version that salvaged snapshots record.
@@ -261,9 +262,7 @@ func (s *slowReader) Read(b []byte) (int, error) {
 	n, err := s.r.Read(b[:min(int64(len(b)), max(s.rate/10, 1))])
 	s.n += int64(n)
 	due := time.Duration(float64(s.n) / float64(s.rate) * float64(time.Second))
-	select {
-	case <-time.After(due - time.Since(s.began)):
-	case <-s.ctx.Done():
+	if !sleep.For(s.ctx, due-time.Since(s.began)) {
 		return n, context.Cause(s.ctx)
 	}
 	return n, err

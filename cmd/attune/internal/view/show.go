@@ -24,6 +24,7 @@ import (
 	"github.com/attunekv/attune/internal/files/userinput"
 	"github.com/attunekv/attune/internal/report/health"
 	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // NewShowCommand returns `attune show`.
@@ -199,9 +200,7 @@ func show(ctx context.Context, out io.Writer, servers []string, login client.Acc
 		if err := s.print(out, asJSON, every > 0); err != nil || every == 0 {
 			return err
 		}
-		select {
-		case <-time.After(every):
-		case <-ctx.Done():
+		if !sleep.For(ctx, every) {
 			return nil
 		}
 	}

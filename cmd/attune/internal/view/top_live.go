@@ -11,6 +11,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/attunekv/attune/controller/top"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // ANSI escape sequences for terminals.
@@ -101,9 +102,7 @@ func (s *topSource) live(ctx context.Context, in, out *os.File, every time.Durat
 // poll requests reports until ctx ends.
 func (s *topSource) poll(ctx context.Context, every time.Duration, change func(func(*topScreen))) {
 	for {
-		select {
-		case <-time.After(every):
-		case <-ctx.Done():
+		if !sleep.For(ctx, every) {
 			return
 		}
 		r, _, err := s.fetch(ctx, top.MaxRows)
