@@ -13,6 +13,7 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/attunekv/attune/internal/files/userinput"
+	"github.com/attunekv/attune/internal/servers/stat"
 )
 
 // command is a row of the command table, which drives execution, help and completion.
@@ -406,14 +407,13 @@ func (sh *shell) flushPrefix(in input) error {
 
 func (sh *shell) stats(in input) error {
 	return sh.lines("stats", in.args, func(line string) bool {
-		stat, ok := strings.CutPrefix(line, "STAT ")
+		name, value, ok := stat.Parse(line)
 		if !ok {
 			if line != "END" {
 				fmt.Fprintln(sh.out, line) // RESET and OK; ITEM lines
 			}
 			return strings.HasPrefix(line, "ITEM ")
 		}
-		name, value, _ := strings.Cut(stat, " ")
 		fmt.Fprintf(sh.out, "%-28s %s\n", name, value)
 		return true
 	})

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/servers/stat"
 )
 
 // explainLoss adds to the error of a lost connection why the controller has ended it. Most commands get only a reset
@@ -22,10 +22,11 @@ func (sh *shell) explainLoss(err error) error {
 	c.Access = sh.client.Access
 	var why string
 	askErr := c.Raw(sh.ctx, []byte("stats attune\r\n"), func(line, _ []byte) bool {
-		if text, found := strings.CutPrefix(string(line), "STAT dismisses_clients "); found {
-			why = text
+		name, value, isStat := stat.Parse(line)
+		if name == "dismisses_clients" {
+			why = value
 		}
-		return strings.HasPrefix(string(line), "STAT ")
+		return isStat
 	})
 	switch {
 	case why != "":

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/internal/servers/stat"
 )
 
 // Options configure a cluster.
@@ -320,13 +321,11 @@ func StatsOver(conn net.Conn, section string, timeout time.Duration) (map[string
 		if lines.Text() == "END" {
 			return stats, nil
 		}
-		f := strings.SplitN(lines.Text(), " ", 3)
-		if f[0] != "STAT" {
+		name, value, isStat := stat.Parse(lines.Text())
+		if !isStat {
 			return nil, fmt.Errorf("%s responds to stats %s with %q", addr, section, lines.Text())
 		}
-		if len(f) == 3 {
-			stats[f[1]] = f[2]
-		}
+		stats[name] = value
 	}
 	return nil, fmt.Errorf("stats %s of %s are incomplete: %v", section, addr, lines.Err())
 }

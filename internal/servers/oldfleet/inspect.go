@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/servers/clienthash"
+	"github.com/attunekv/attune/internal/servers/stat"
 )
 
 // This file finds out how other clients use the servers.
@@ -82,7 +83,7 @@ func (f *Fleet) CheckHash(ctx context.Context) (check HashCheck, err error) {
 // client at a time, and all controllers ask at the same moment.
 func (c *conn) listKeys(each func(entry string) bool) error {
 	for began := time.Now(); ; time.Sleep(probeEvery) {
-		err := c.ask("lru_crawler metadump hash", "key=", each)
+		err := c.ask("lru_crawler metadump hash", "key=", func(line string) bool { return each(strings.TrimPrefix(line, "key=")) })
 		if !errors.Is(err, errBusy) || time.Since(began) > inspectTimeout {
 			return err
 		}
@@ -105,9 +106,9 @@ func (s *Server) inspect(ctx context.Context, fn func(*conn) error) error {
 	return nil
 }
 
-// ask sends a command whose response is END after lines with some prefix. It passes the rest of each line to each, until
+// ask sends a command whose response is END after lines with some prefix. It passes these lines to each, until
 // that returns false.
-func (c *conn) ask(command, prefix string, each func(rest string) bool) error {
+func (c *conn) ask(command, prefix string, each func(line string) bool) error {
 	if err := c.SetDeadline(time.Now().Add(inspectTimeout)); err != nil {
 		return err
 	}
@@ -120,15 +121,14 @@ func (c *conn) ask(command, prefix string, each func(rest string) bool) error {
 			return fmt.Errorf("%s: %w", command, err)
 		}
 		line := strings.TrimRight(string(raw), "\r\n")
-		rest, isData := strings.CutPrefix(line, prefix)
 		switch {
 		case line == "END":
 			return nil
 		case strings.HasPrefix(line, "BUSY"):
 			return errBusy
-		case !isData:
+		case !strings.HasPrefix(line, prefix):
 			return fmt.Errorf("%s: unexpected response %.80q", command, line)
-		case !each(rest):
+		case !each(line):
 			return nil
 		}
 	}
@@ -222,8 +222,8 @@ const totalConnections = "total_connections"
 
 // stat returns a number of the command stats, or 0 if the server has no such statistic.
 func (c *conn) stat(name string) (value int64, err error) {
-	err = c.ask("stats", "STAT ", func(stat string) bool {
-		if number, found := strings.CutPrefix(stat, name+" "); found {
+	err = c.ask("stats", "STAT ", func(line string) bool {
+		if listed, number, _ := stat.Parse(line); listed == name {
 			value, _ = strconv.ParseInt(number, 10, 64)
 		}
 		return true
@@ -235,8 +235,8 @@ func (c *conn) stat(name string) (value int64, err error) {
 // listen_addr, which follows their addr.
 func (c *conn) clients() (addrs []string, err error) {
 	var addr string
-	err = c.ask("stats conns", "STAT ", func(stat string) bool {
-		name, value, _ := strings.Cut(stat, " ")
+	err = c.ask("stats conns", "STAT ", func(line string) bool {
+		name, value, _ := stat.Parse(line)
 		switch _, field, _ := strings.Cut(name, ":"); {
 		case field == "addr":
 			addr = value

@@ -17,6 +17,7 @@ import (
 
 	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
+	"github.com/attunekv/attune/internal/servers/stat"
 )
 
 // memcachedGauge holds the measurements of one server.
@@ -194,9 +195,9 @@ func readFigures(in *bufio.Reader) (fleet.Figures, error) {
 			return nil, err
 		}
 		line := strings.TrimRight(string(raw), lineEnd)
-		switch word, stat, _ := strings.Cut(line, " "); {
-		case word == "STAT":
-			name, value, _ := strings.Cut(stat, " ")
+		word, _, _ := strings.Cut(line, " ")
+		switch name, value, isStat := stat.Parse(line); {
+		case isStat:
 			f[name] = value
 		case word == "END", n == 0 && strings.HasSuffix(word, "ERROR"):
 			return f, nil

@@ -12,7 +12,6 @@ import (
 	"net"
 	"os"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -22,6 +21,7 @@ import (
 	"github.com/attunekv/attune/internal/servers/crawler"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
+	"github.com/attunekv/attune/internal/servers/stat"
 )
 
 const (
@@ -184,11 +184,10 @@ func (s *memcachedServer) items(ctx context.Context) (int64, error) {
 		if bytes.Equal(line, memcachedEnd) {
 			return false, nil
 		}
-		stat, ok := bytes.CutPrefix(line, []byte("STAT "))
+		name, digits, ok := stat.Parse(line)
 		if !ok {
 			return false, s.badResponse(line)
 		}
-		name, digits, _ := strings.Cut(string(stat), " ")
 		if _, wanted := figures[name]; wanted {
 			n, err := strconv.ParseInt(digits, 10, 64)
 			if err != nil || n < 0 {

@@ -1,7 +1,6 @@
 package move
 
 import (
-	"bytes"
 	"context"
 	"strconv"
 	"strings"
@@ -9,6 +8,7 @@ import (
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/servers/stat"
 )
 
 // watchEvictions returns a function that reports how many items a server has evicted since this call. It
@@ -20,11 +20,12 @@ func watchEvictions(ctx context.Context, access client.Access, servers ...string
 		defer c.Close()
 		c.Timeout, c.Access = retryTimeout, access
 		_ = c.Raw(ctx, []byte("stats\r\n"), func(line, _ []byte) bool {
-			if digits, ok := bytes.CutPrefix(line, []byte("STAT evictions ")); ok {
-				parsed, err := strconv.ParseInt(string(digits), 10, 64)
+			name, digits, isStat := stat.Parse(line)
+			if name == "evictions" {
+				parsed, err := strconv.ParseInt(digits, 10, 64)
 				n, known = parsed, err == nil
 			}
-			return bytes.HasPrefix(line, []byte("STAT "))
+			return isStat
 		})
 		return n, known
 	})

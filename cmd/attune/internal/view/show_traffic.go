@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/servers/stat"
 )
 
 // trafficTimeout limits a query of a controller's statistics.
@@ -101,7 +101,7 @@ func readCounters(ctx context.Context, addr string, login client.Access) (n coun
 	defer c.Close()
 	c.Timeout, c.Access = trafficTimeout, login
 	err = c.Raw(ctx, []byte("stats\r\n"), func(line, _ []byte) bool {
-		name, value, ok := strings.Cut(strings.TrimPrefix(string(line), "STAT "), " ")
+		name, value, ok := stat.Parse(line)
 		if !ok {
 			return false
 		}
