@@ -3,14 +3,12 @@ package repair
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 
 	"github.com/attunekv/attune/cluster"
 )
 
 // ErrLeavingToo refuses the values of a peer, because the handover of this member may have ended before they arrived.
-// The peer recognizes it by its text.
-var ErrLeavingToo = errors.New("it is leaving, too")
+var ErrLeavingToo = cluster.CodeLeaving.NewError("it is leaving, too")
 
 // takeOver is the work that this member does for the handover of one peer.
 type takeOver struct {

@@ -3,10 +3,9 @@ package sharding
 import (
 	"context"
 	"errors"
-	"slices"
-	"strings"
 	"time"
 
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
@@ -15,22 +14,15 @@ import (
 // before gossip tells its peers: an announcement that was lost is repeated within 2 s.
 const settleTimeout = 3 * time.Second
 
-// The reasons to refuse a change that may end by themselves. Peers send these texts, so they must stay as they are.
+// The reasons to refuse a change that may end by themselves.
 var (
-	errShardsMoving   = errors.New("shards are moving, or lack copies: retry when attune show shards has all of them serving")
-	errMembersChanged = errors.New("a controller has joined, left or restarted")
-	errAllMustRun     = errors.New("all controllers must run")
+	errShardsMoving   = cluster.CodeUnsettled.NewError("shards are moving, or lack copies: retry when attune show shards has all of them serving")
+	errMembersChanged = cluster.CodeUnsettled.NewError("a controller has joined, left or restarted")
+	errAllMustRun     = cluster.CodeUnsettled.NewError("all controllers must run")
 )
 
-// unsettled reports whether err has one of these reasons. It compares texts, as a peer's error keeps nothing else.
-func unsettled(err error) bool {
-	if err == nil {
-		return false
-	}
-	return slices.ContainsFunc([]error{errShardsMoving, errMembersChanged, errAllMustRun}, func(reason error) bool {
-		return strings.Contains(err.Error(), reason.Error())
-	})
-}
+// unsettled reports whether err has one of these reasons, here or at a peer.
+func unsettled(err error) bool { return errors.Is(err, cluster.CodeUnsettled) }
 
 // settle calls try until it returns true, settleTimeout has passed, or ctx ends.
 func settle(ctx context.Context, try func() (settled bool)) {
