@@ -94,32 +94,28 @@ func (p *Proxy) Handler(others ...prometheus.Collector) http.Handler {
 	return mux
 }
 
-func describe(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc("attune_proxy_"+name, help, labels, nil)
-}
-
 var (
-	connectionsDesc = describe("connections", "Open connections of clients.")
-	maxConnsDesc    = describe("connections_limit", "The setting max-conns.")
-	acceptedDesc    = describe("connections_total", "Connections of clients, by whether max-conns has admitted them.", "result")
-	memoryDesc      = describe("buffer_bytes", "Memory for large requests and responses.")
-	maxMemoryDesc   = describe("buffer_limit_bytes", "The setting memory-limit.")
-	windowsDesc     = describe("trunk_buffer_bytes", "Memory for large responses that wait in the trunks for slow clients.")
-	commandsDesc    = describe("commands_total", "Commands of clients. A text multi-get counts once.", "kind")
-	durationDesc    = describe("command_duration_seconds", "Time from reading the last byte of a command to having its reply, with all attempts.", "kind")
-	hitsDesc        = describe("cache_hits_total", "Keys that were read from the cache.")
-	cacheDesc       = describe("cache_bytes", "Memory for copies of items.")
-	copiesDesc      = describe("cache_copies_total", "Copies of items that controllers have lent or recalled.", "event")
-	refusalsDesc    = describe("cache_refusals_total", "Answers of controllers that they do not lend. The log has the reasons.")
-	repeatedDesc    = describe("repeated_commands_total", "Further attempts at commands, mostly at another controller.")
-	failedDesc      = describe("failed_commands_total", "Commands that have failed, including those whose client gets no error.", "outcome")
-	removalsDesc    = describe("removals_total", "Keys of failed writes, by what has become of their old value.", "result")
-	debtsDesc       = describe("removals_pending", "Keys of failed writes whose old value is yet to be removed.", "listen")
-	movesDesc       = describe("moves_total", "Changes of the current controller.", "listen")
-	readyDesc       = describe("controller_ready", "Whether a controller says that it is ready, and takes new connections.", "listen", "controller")
-	roundTripDesc   = describe("round_trip_seconds", "The shortest recent round trip to a controller.", "listen", "controller")
-	onceDesc        = describe("controller_exactly_once", "Whether a controller lets the proxy repeat writes of unknown outcome.", "listen", "controller")
-	currentDesc     = describe("controller_current", "Whether commands go to a controller.", "listen", "controller")
+	connectionsDesc = prometheus.NewDesc("attune_proxy_connections", "Open connections of clients.", nil, nil)
+	maxConnsDesc    = prometheus.NewDesc("attune_proxy_connections_limit", "The setting max-conns.", nil, nil)
+	acceptedDesc    = prometheus.NewDesc("attune_proxy_connections_total", "Connections of clients: accepted, or refused because of max-conns.", []string{"result"}, nil)
+	memoryDesc      = prometheus.NewDesc("attune_proxy_buffer_bytes", "Memory for large requests and responses.", nil, nil)
+	maxMemoryDesc   = prometheus.NewDesc("attune_proxy_buffer_limit_bytes", "The setting memory-limit.", nil, nil)
+	windowsDesc     = prometheus.NewDesc("attune_proxy_trunk_buffer_bytes", "Memory for large responses that wait in the trunks for slow clients. Above a quarter of memory-limit, large responses arrive more slowly.", nil, nil)
+	commandsDesc    = prometheus.NewDesc("attune_proxy_commands_total", "Commands of clients: read, write, or cached_read if the cache had all keys. A text multi-get counts once.", []string{"kind"}, nil)
+	durationDesc    = prometheus.NewDesc("attune_proxy_command_duration_seconds", "Time from reading the last byte of a command to having its reply, with the network and all attempts. Cached reads are left out. Commands that are sent together all count the time of the last.", []string{"kind"}, nil)
+	hitsDesc        = prometheus.NewDesc("attune_proxy_cache_hits_total", "Keys that were read from the cache.", nil, nil)
+	cacheDesc       = prometheus.NewDesc("attune_proxy_cache_bytes", "Memory for copies of items.", nil, nil)
+	copiesDesc      = prometheus.NewDesc("attune_proxy_cache_copies_total", "Copies of items, by whether a controller has lent or recalled them.", []string{"event"}, nil)
+	refusalsDesc    = prometheus.NewDesc("attune_proxy_cache_refusals_total", "Answers of controllers that they do not lend. The log has the reasons.", nil, nil)
+	repeatedDesc    = prometheus.NewDesc("attune_proxy_repeated_commands_total", "Further attempts at commands, mostly at another controller.", nil, nil)
+	failedDesc      = prometheus.NewDesc("attune_proxy_failed_commands_total", "Commands that have failed, including those whose client gets no error. The outcome is not_executed or unknown.", []string{"outcome"}, nil)
+	removalsDesc    = prometheus.NewDesc("attune_proxy_removals_total", "Keys of failed writes, by the fate of their old value: removed, needless if it was gone or is to stay, or lost if the proxy had to give up.", []string{"result"}, nil)
+	debtsDesc       = prometheus.NewDesc("attune_proxy_removals_pending", "Keys of failed writes whose old value is yet to be removed.", []string{"listen"}, nil)
+	movesDesc       = prometheus.NewDesc("attune_proxy_moves_total", "Changes of the current controller.", []string{"listen"}, nil)
+	readyDesc       = prometheus.NewDesc("attune_proxy_controller_ready", "Whether a controller says that it is ready, and takes new connections.", []string{"listen", "controller"}, nil)
+	roundTripDesc   = prometheus.NewDesc("attune_proxy_round_trip_seconds", "The shortest round trip to a controller in the last 30 seconds.", []string{"listen", "controller"}, nil)
+	onceDesc        = prometheus.NewDesc("attune_proxy_controller_exactly_once", "Whether a controller lets the proxy repeat writes of unknown outcome.", []string{"listen", "controller"}, nil)
+	currentDesc     = prometheus.NewDesc("attune_proxy_controller_current", "Whether commands go to a controller.", []string{"listen", "controller"}, nil)
 )
 
 func (p *Proxy) collect(out chan<- prometheus.Metric) {

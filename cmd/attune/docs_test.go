@@ -83,8 +83,7 @@ func TestTour(t *testing.T) {
 	}
 }
 
-// TestShow compares the description of attune show and of the metrics, at the levels causal and
-// eventual, with a cluster.
+// TestShow compares the description of attune show, at the levels causal and eventual, with a cluster.
 func TestShow(t *testing.T) {
 	t.Parallel()
 	raw, err := os.ReadFile("../../docs/reference/commands.md")
@@ -125,21 +124,6 @@ func TestShow(t *testing.T) {
 		}
 		if time.Now().After(end) {
 			t.Fatalf("attune show prints\n%s\ndocs/reference/commands.md has\n%s", have, want)
-		}
-	}
-
-	page, err := os.ReadFile("../../docs/reference/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	metrics := cluster[0].get(t, "/metrics")
-	names := regexp.MustCompile(`(?m)^# TYPE attune_gossip_(\w+) `).FindAllStringSubmatch(metrics, -1)
-	if len(names) < 10 {
-		t.Errorf("found %d metrics of gossip, want all of them", len(names))
-	}
-	for _, name := range names {
-		if !strings.Contains(string(page), name[1]) {
-			t.Errorf("docs/reference/metrics.md says nothing of attune_gossip_%s", name[1])
 		}
 	}
 }

@@ -50,10 +50,10 @@ var (
 	connsMaxDesc = prometheus.NewDesc("attune_connections_limit", "Maximum number of client connections.", nil, nil)
 	connsAllDesc = prometheus.NewDesc("attune_connections_total", "Client connections accepted.", nil, nil)
 	connsNoDesc  = prometheus.NewDesc("attune_connections_rejected_total", "Client connections rejected because of the limit.", nil, nil)
-	batchedDesc  = prometheus.NewDesc("attune_socket_calls_batched", "1 if the socket calls of many clients are made together; 0: the system does not take them, and they cost more CPU.", nil, nil)
+	batchedDesc  = prometheus.NewDesc("attune_socket_calls_batched", "1 if the socket calls of many clients are made together. 0 where the system refuses that, as with gVisor or a used up fs.aio-max-nr: commands then cost more CPU.", nil, nil)
 	shakesDesc   = prometheus.NewDesc("attune_tls_handshakes_total", "TLS handshakes of clients: full, resumed (cheaper) or failed.", []string{"result"}, nil)
 	loginsDesc   = prometheus.NewDesc("attune_logins_total", "Logins of clients, accepted and rejected.", []string{"result"}, nil)
-	usersDesc    = prometheus.NewDesc("attune_auth_file_ok", "1 if the newest content of auth-file is in use; without auth-file there is none.", nil, nil)
+	usersDesc    = prometheus.NewDesc("attune_auth_file_ok", "1 if the newest content of auth-file is in use; absent without auth-file.", nil, nil)
 	borrowedDesc = prometheus.NewDesc("attune_batch_memory_bytes", "Memory that connections have borrowed for long batches, and for replies that are not read yet.", nil, nil)
 )
 

@@ -9,7 +9,7 @@ import (
 )
 
 var (
-	getsDesc      = prometheus.NewDesc("attune_keyspace_gets_total", "Keys that clients of this controller have read, by keyspace and result: hit or miss.", []string{"keyspace", "result"}, nil)
+	getsDesc      = prometheus.NewDesc("attune_keyspace_gets_total", "Keys that clients of this controller have read, by keyspace and result: hit or miss. Absent with disable-top.", []string{"keyspace", "result"}, nil)
 	evictionsDesc = prometheus.NewDesc("attune_keyspace_evictions_total", "Items of a keyspace that were evicted from the replicas on this controller.", []string{"keyspace"}, nil)
 )
 

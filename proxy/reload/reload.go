@@ -156,7 +156,7 @@ func isUnchanged(a, b os.FileInfo) bool {
 
 func (r *Reloader) counts() Counts { return Counts{r.Earlier.OK, r.Earlier.Failed + r.failed.Load()} }
 
-var reloadsDesc = prometheus.NewDesc("attune_proxy_reloads_total", "Reloads of the proxy. One that has failed has changed nothing.", []string{"result"}, nil)
+var reloadsDesc = prometheus.NewDesc("attune_proxy_reloads_total", "Reloads of the proxy: ok, or failed, which changes nothing.", []string{"result"}, nil)
 
 // Describe implements prometheus.Collector.
 func (r *Reloader) Describe(out chan<- *prometheus.Desc) { out <- reloadsDesc }

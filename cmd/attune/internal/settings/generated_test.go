@@ -3,46 +3,43 @@ package settings
 import (
 	"flag"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/attunekv/attune/test/attunetest"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the settings of the code into config.ini and docs/reference/settings.md")
-
-// requireGenerated compares the part of a file between two marks with want, or replaces it.
-func requireGenerated(t *testing.T, path, begin, end, want string) {
-	head, rest, begins := strings.Cut(textOf(t, path), begin)
-	have, tail, ends := strings.Cut(rest, end)
-	switch {
-	case !begins || !ends:
-		t.Fatalf("%s lacks %q or %q", path, begin, end)
-	case have == want:
-	case !*rewrite:
-		t.Errorf("%s differs from allSettings: go test ./cmd/attune/internal/settings -run Generated -rewrite", path)
-	default:
-		if err := os.WriteFile(path, []byte(head+begin+want+end+tail), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
+var rewrite = flag.Bool("rewrite", false, "write the settings of the code into config.ini and docs/reference")
 
 func TestGeneratedTableOfSettings(t *testing.T) {
 	var want strings.Builder
 	want.WriteString("| setting | default | reload | meaning |\n|---|---|---|---|\n")
 	for _, st := range allSettings {
-		value := "none"
-		if st.value != "" {
-			value = "`" + st.value + "`"
-		}
 		reloads := ""
 		if slices.Contains(reloadable, st.key) {
 			reloads = "yes"
 		}
-		fmt.Fprintf(&want, "| `%s` | %s | %s | %s |\n", st.key, value, reloads, st.usage)
+		fmt.Fprintf(&want, "| `%s` | %s | %s | %s |\n", st.key, asDefault(st.value), reloads, st.usage)
 	}
-	requireGenerated(t, "../../../../docs/reference/settings.md", "<!-- settings -->\n", "<!-- end of settings -->\n", want.String())
+	attunetest.Generated{Path: "../../../../docs/reference/settings.md", Begin: "<!-- settings -->\n", End: "<!-- end of settings -->\n"}.Require(t, want.String(), *rewrite)
+}
+
+func TestGeneratedTableOfProxySettings(t *testing.T) {
+	var want strings.Builder
+	want.WriteString("| setting | default | meaning |\n|---|---|---|\n")
+	for _, st := range allProxySettings {
+		fmt.Fprintf(&want, "| `%s` | %s | %s |\n", st.key, asDefault(st.value), st.usage)
+	}
+	attunetest.Generated{Path: "../../../../docs/reference/proxy-settings.md", Begin: "<!-- settings -->\n", End: "<!-- end of settings -->\n"}.Require(t, want.String(), *rewrite)
+}
+
+// asDefault returns the cell of a table for the default of a setting.
+func asDefault(value string) string {
+	if value == "" {
+		return "none"
+	}
+	return "`" + value + "`"
 }
 
 func TestGeneratedConfigFile(t *testing.T) {
@@ -51,7 +48,7 @@ func TestGeneratedConfigFile(t *testing.T) {
 		sentence := strings.ToUpper(st.usage[:1]) + st.usage[1:] + ". "
 		fmt.Fprintf(&want, "%s\n#%s\n\n", asComment(sentence+st.details), strings.TrimSpace(st.key+" = "+st.value))
 	}
-	requireGenerated(t, shippedConfig, "\n\n", "# Commands such as", want.String())
+	attunetest.Generated{Path: shippedConfig, Begin: "\n\n", End: "# Commands such as"}.Require(t, want.String(), *rewrite)
 }
 
 // asComment wraps each line of text into lines of a comment.
