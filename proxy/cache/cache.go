@@ -125,13 +125,14 @@ func (c *Cache) tidy() {
 	}
 }
 
-// noteRefusal tells the operator why the cache has no copies of some keys, or of any.
+// noteRefusal tells the operator why the cache has no copies of some keys, or of any. The caller must hold no lock.
 func (c *Cache) noteRefusal(why Refusal) {
 	c.Refused.Add(1)
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.warned[why] {
-		c.warned[why] = true
+	isKnown := c.warned[why]
+	c.warned[why] = true
+	c.mu.Unlock() // the log may block, and sessions need the lock
+	if !isKnown {
 		c.log.Warn("cache is set, but controllers do not lend", zap.String("reason", string(why)))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/attunekv/attune/internal/transport/loan"
@@ -256,6 +257,55 @@ func TestRefusalIsLoggedOnce(t *testing.T) {
 		}
 		if s.logs.Len() != 1 || s.logs.FilterField(zap.String("reason", "read-lease is not set")).Len() != 1 {
 			t.Errorf("the log has %v", s.logs.All())
+		}
+	})
+}
+
+// Reads need both locks, and a log may block.
+func TestRefusalIsLoggedWithoutLocks(t *testing.T) {
+	play(t, func(s *stage, f *fake) {
+		s.cache.log = s.cache.log.WithOptions(zap.Hooks(func(zapcore.Entry) error {
+			for _, mu := range []*sync.Mutex{&s.cache.mu, &s.scope.mu} {
+				if !mu.TryLock() {
+					t.Error("a lock is held")
+					continue
+				}
+				mu.Unlock()
+			}
+			return nil
+		}))
+		s.demand("k")
+		m := *f.take(loan.Want)
+		m.Kind, m.Hops = loan.Elsewhere, uint32(len(s.all))
+		f.send(m)
+		if s.logs.Len() != 1 {
+			t.Errorf("the log has %v", s.logs.All())
+		}
+	})
+}
+
+// The leader's lease lapses unless it is asked twice within its length.
+func TestRenewalsDoNotStayRareAfterDenials(t *testing.T) {
+	play(t, func(s *stage, f *fake) {
+		s.lend(f, time.Minute)
+		var previous time.Duration
+		requests, prompt := 0, 0
+		for ms := range 3000 {
+			time.Sleep(time.Millisecond)
+			s.scope.Get([]byte("k"), s.cache.Now())
+			m := f.take(loan.Renew)
+			if m == nil {
+				continue
+			}
+			requests++
+			if ms > 2000 && m.Asked-previous < lease/10 {
+				prompt++
+			}
+			previous, m.Kind = m.Asked, loan.Grant
+			f.send(*m)
+		}
+		if prompt == 0 || requests > 200 {
+			t.Errorf("of %d requests, %d have soon followed another in the last second", requests, prompt)
 		}
 	})
 }

@@ -11,10 +11,18 @@ import (
 )
 
 const (
-	// renewPause is the least time between two requests for a sublease, and deniedPause that after several were denied.
-	renewPause, deniedPause = 2 * time.Millisecond, 100 * time.Millisecond
+	// renewPause is the least time between two requests for a sublease. It doubles with each denial, and begins anew after
+	// pauseSteps of them: a request that finds the leader's lease lapsed renews it, so the next must come before it lapses again.
+	renewPause, pauseSteps = 2 * time.Millisecond, 6
+	// Denials form a series while their requests are less than seriesGap apart. One of longSeries, about 5 s, is logged.
+	seriesGap, longSeries = 100 * time.Millisecond, 240
 	// longestSilence is the time after which a request without an answer ends the pipe.
 	longestSilence = 2 * time.Second
+)
+
+const (
+	noLeader   = Refusal("none of those in the setting controllers leads the shard of a key, or its leader does not lend")
+	noSublease = Refusal("the leader grants no sublease: its peers lack read-lease or do not answer, or this proxy has confirmed recalls too late")
 )
 
 var errSilent = errors.New("the controller does not answer")
@@ -39,7 +47,10 @@ type shard struct {
 	lease   atomic.Pointer[sublease] // nil unless there has been one
 	renewAt atomic.Int64             // when the next Renew is due
 	askedAt atomic.Int64             // the time of the Renew that has no answer yet, or 0
-	pause   time.Duration            // after the next Renew that is denied; only the feed uses it
+
+	// Only the feed uses these.
+	denials  int           // in the present series
+	deniedAt time.Duration // the time of the last Renew that was denied
 }
 
 // sublease permits the use of the copies that the cache has at any time after received.
@@ -72,7 +83,9 @@ func (f *feed) handle(m *loan.Message, more bool) error {
 		c.Borrowed.Add(1)
 	case loan.Elsewhere:
 		m.Kind, m.Hops = loan.Want, m.Hops+1
-		f.scope.send(m, f)
+		if !f.scope.send(m, f) {
+			c.noteRefusal(noLeader)
+		}
 	case loan.Refusal:
 		c.noteRefusal(Refusal(m.Reason))
 	case loan.Grant:
@@ -134,10 +147,25 @@ func (sh *shard) granted(m *loan.Message, now time.Duration) {
 		next.received, next.until = was.received, max(was.until, next.until)
 	}
 	sh.lease.Store(next)
-	sh.pause = min(max(2*sh.pause, renewPause), deniedPause)
+	pause := max(m.Lasts/2, renewPause)
 	if m.Lasts > 0 {
-		sh.pause = 0
+		sh.denials = 0
+	} else {
+		pause = sh.denied(m.Asked)
 	}
-	sh.renewAt.Store(int64(m.Asked + max(m.Lasts/2, renewPause, sh.pause)))
+	sh.renewAt.Store(int64(m.Asked + pause))
 	sh.askedAt.Store(0)
+}
+
+// denied counts the denial of the Renew that was made at a time, and returns the pause before the next.
+func (sh *shard) denied(asked time.Duration) (pause time.Duration) {
+	if asked-sh.deniedAt >= seriesGap {
+		sh.denials = 0
+	}
+	pause = renewPause << (sh.denials % pauseSteps)
+	sh.denials, sh.deniedAt = sh.denials+1, asked
+	if sh.denials%longSeries == 0 {
+		sh.feed.scope.cache.noteRefusal(noSublease)
+	}
+	return pause
 }

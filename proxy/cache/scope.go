@@ -66,10 +66,9 @@ func (s *Scope) Get(key []byte, now time.Duration) (it loan.Item, ok bool) {
 	return loan.Item{}, false
 }
 
-const noLeader = Refusal("none of those in the setting controllers leads the shard of a key, or its leader does not lend")
-
-// send sends a Want to the controller that was asked last. If from is not nil, that one has answered Elsewhere.
-func (s *Scope) send(m *loan.Message, from *feed) {
+// send sends a Want to the controller that was asked last. If from is not nil, that one has answered Elsewhere. It returns
+// false if no controller is left to ask.
+func (s *Scope) send(m *loan.Message, from *feed) bool {
 	all := s.source.Lenders()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,12 +82,10 @@ func (s *Scope) send(m *loan.Message, from *feed) {
 		if !f.pipe.HasEnded() {
 			s.next = f.lender
 			s.queueLocked(f.pipe, m)
-			return
+			return true
 		}
 	}
-	if from != nil {
-		s.cache.noteRefusal(noLeader)
-	}
+	return false
 }
 
 // afterLocked returns the index of the controller with the name leader, if that is known, or else of the one that follows last.
