@@ -15,19 +15,16 @@ import (
 
 // newCache returns nil if the options ask for no cache.
 func newCache(o *Options) *cache.Cache {
-	switch {
-	case o.Cache == 0:
+	if o.Cache == 0 {
 		return nil
-	case o.LeaseClock != nil:
-		return cache.New(o.Cache, o.LeaseClock, o.Log)
 	}
-	return cache.New(o.Cache, bootclock.Now, o.Log)
+	return cache.New(o.Cache, bootclock.Or(o.LeaseClock), o.Log)
 }
 
 // cachedReads is what a session keeps for reads from the proxy's cache.
 type cachedReads struct {
-	scope  *cache.Scope // that of source
-	source source
+	scope *cache.Scope
+	as    login // that of scope
 	// now is the time at which these reads take effect. It is 0 after further input or a round, until the clock is read again.
 	now  time.Duration
 	line []byte // memory for a response without its value
@@ -52,6 +49,9 @@ func (s *session) answerFromCache(wire []byte) (rest []byte) {
 		counts.cachedReads.Add(1)
 		return nil
 	}
+	if hasLongKey(wire) { // one error replaces all values
+		return wire
+	}
 	answered := 0
 	for key, end := range protocol.KeysOf(wire) {
 		mayHit = s.readCached(key, mayHit)
@@ -70,21 +70,32 @@ func (s *session) answerFromCache(wire []byte) (rest []byte) {
 	return nil
 }
 
+// hasLongKey reports whether a key in the line of a get or gets is too long.
+func hasLongKey(line []byte) bool {
+	if len(line) <= protocol.MaxKey {
+		return false
+	}
+	for key := range protocol.KeysOf(line) {
+		if len(key) > protocol.MaxKey {
+			return true
+		}
+	}
+	return false
+}
+
 // readCached tells the cache of a read of a key of the parsed command. If mayHit is set and there is a copy, it responds, and returns true.
 func (s *session) readCached(key []byte, mayHit bool) bool {
 	c, pt := &s.cached, s.port
-	if len(key) > protocol.MaxKey {
-		return false
-	}
-	from := source{pt, login{user: s.login.user, password: s.login.password}}
-	if c.scope == nil || c.source != from || !c.scope.IsOpen() {
-		c.scope, c.source = pt.proxy.cache.Scope(from), from
+	as := login{user: s.login.user, password: s.login.password}
+	if c.scope == nil || c.as != as || !c.scope.IsOpen() {
+		c.scope, c.as = pt.proxy.cache.Scope(source{pt, as, pt.proxy.access(as).Password}), as
 	}
 	if c.now == 0 {
 		c.now = pt.proxy.cache.Now()
 	}
+	mayHit = mayHit && !pt.debts.has(key) // first, as a payment may end both the copy and the debt after the lookup
 	item, found := c.scope.Get(key, c.now)
-	if !found || !mayHit || pt.debts.has(key) {
+	if !found || !mayHit {
 		return false
 	}
 	result := attune.Result{Status: attune.Miss}
@@ -113,6 +124,8 @@ func (s *session) addResult(result *attune.Result) {
 type source struct {
 	port *port
 	as   login
+	// password is the proxy's own if as is empty. That may change, and each password of a user may have other rights.
+	password string
 }
 
 // Lenders implements [cache.Source].
