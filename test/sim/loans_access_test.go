@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -124,26 +125,47 @@ func TestSimRevokedRightsEndCopies(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			users := newAuthFile(t, "other:secret\napp:secret\n")
-			simulateLending(t, advisedLease, shape{tune: users.use}, func(w *world) {
+			simulateLending(t, longestLease, shape{tune: users.use}, func(w *world) {
 				users.requireLogins(w)
 				p := w.startCachingProxy(asUser("app", "secret"))
 				c := p.borrowed("k")
 				finds := func(c *pipeline) bool { return c.firstLine("mg k\r\n") == "HD\r\n" }
 				users.change(w, after, func() { finds(c) })
-				// A sublease may go on. It covers only copies that were current while the user had the right.
-				subleaseEnds := time.Now().Add(loan.WithMargin(advisedLease))
-				if finds(p.connect()) {
-					w.t.Error("a new client finds k")
+				time.Sleep(time.Millisecond) // for the way to the proxy
+				if finds(c) || finds(p.connect()) {
+					w.t.Error("a client finds k just after the change")
 				}
 				for range 3 * loan.Rest / briskly {
-					if finds(c) && time.Now().After(subleaseEnds) {
-						w.t.Fatal("the client still finds k")
+					if finds(c) {
+						w.t.Fatal("the client finds k again")
 					}
 					time.Sleep(briskly)
 				}
 			})
 		})
 	}
+}
+
+// The user has two lines, so the pipe with the former password keeps its rights.
+func TestSimNewPasswordOfAProxyHasItsOwnCopies(t *testing.T) {
+	users := newAuthFile(t, "app:former\napp:present prefix=public\n")
+	simulateLending(t, advisedLease, shape{tune: users.use}, func(w *world) {
+		users.requireLogins(w)
+		var password atomic.Value
+		password.Store("former")
+		p := w.startCachingProxy(func(o *proxy.Options) {
+			o.Access.User, o.Password = "app", func() string { return password.Load().(string) }
+		})
+		earlier := p.borrowed("k")
+		password.Store("present")
+		later := p.connect()
+		for range 3 {
+			p.warm(earlier, "get k\r\n", hit("k", "old"))
+			if line := later.firstLine("mg k\r\n"); !strings.Contains(line, "permission denied") {
+				w.t.Fatalf("a client with the present password gets %q", line)
+			}
+		}
+	})
 }
 
 // As at a controller, those who have logged in keep their rights.
@@ -175,22 +197,20 @@ func TestSimReaderCannotDelayWritesAgainAndAgain(t *testing.T) {
 		honest, hanging := w.startCachingProxy(asUser("app", "secret")), w.startCachingProxy(asUser("reader", "secret"))
 		writer := honest.borrowed("k")
 		// Within prompt, a proxy confirms in time, and the leader notices the end of a sublease.
-		const lasts, prompt = time.Minute, 30 * time.Millisecond
+		const lasts, prompt = 2 * time.Minute, 30 * time.Millisecond
 		var waits []time.Duration
-		var late time.Duration
 		for end := time.Now().Add(lasts); time.Now().Before(end); {
 			c := hanging.connect()
 			hanging.warms(3*loan.Rest, func() { w.must(c.ask("get k\r\n", hit("k", "old"))) })
 			w.freeze(hanging.machine)
 			wait := took(func() { w.must(writer.ask(setOf("k", "old"), "STORED\r\n")) })
 			if wait > prompt {
-				waits, late = append(waits, wait), late+wait-prompt
+				waits = append(waits, wait)
 			}
 			hanging.kill()
 			hanging.start()
 		}
-		// It may hang for one lease and 0.2 % of the time, and its last sublease goes beyond that.
-		if len(waits) == 0 || late > 2*loan.WithMargin(advisedLease)+lasts/500 {
+		if len(waits) != 1 {
 			w.t.Errorf("writes have waited for %v", waits)
 		}
 		honest.warm(writer, "get k\r\n", hit("k", "old"))

@@ -180,7 +180,7 @@ func TestSimCopyEndsWithItsItem(t *testing.T) {
 					}
 				}
 				begin()
-				life := took(awaitEnd) // of an item that nobody borrows again
+				life := took(awaitEnd) // of an item that is not lent again
 				reader := begin()
 				ends := time.Now().Add(life)
 				p.warm(reader, "get k\r\n", hit("k", "old"))

@@ -15,6 +15,9 @@ const (
 	// Any further time adds penalty times as much to the proxy's arrears, which shrink as time passes. With more than one sublease can
 	// cause, it gets no further one. So it may hang for one sublease, and after that for 0.2 % of the time.
 	penalty = 500
+	// A user who may only read must not be able to harm writers. So its arrears grow by readerPenalty, and it gets no sublease until
+	// they are gone: that takes 30 s for each millisecond.
+	readerPenalty = 30_000
 )
 
 // Counts has what the ledgers of a controller have done.
@@ -33,7 +36,10 @@ type Borrowers struct {
 }
 
 // Identity is what a proxy cannot change by connecting again.
-type Identity struct{ User, Host string }
+type Identity struct {
+	User, Host string
+	IsReadOnly bool
+}
 
 // NewBorrowers returns an empty set. clock must be that of the ledgers.
 func NewBorrowers(clock func() time.Duration) *Borrowers {
@@ -54,7 +60,7 @@ func (all *Borrowers) join(who Identity) *conduct {
 	now := all.clock()
 	maps.DeleteFunc(all.all, func(_ Identity, c *conduct) bool { return c.pipes == 0 && c.isClean(now) })
 	if all.all[who] == nil {
-		all.all[who] = &conduct{of: all}
+		all.all[who] = &conduct{of: all, isReadOnly: who.IsReadOnly}
 	}
 	all.all[who].pipes++
 	return all.all[who]
@@ -81,8 +87,9 @@ type notice struct {
 
 // conduct is how long the pipes of one Identity have delayed writes.
 type conduct struct {
-	of    *Borrowers
-	pipes int
+	of         *Borrowers
+	isReadOnly bool
+	pipes      int
 
 	mu      sync.Mutex // guards the rest
 	notices []*notice  // that have not been charged; oldest first
@@ -125,7 +132,16 @@ func (b *Borrower) deservesSublease(now time.Duration) bool {
 	defer c.mu.Unlock()
 	c.chargeLocked(now)
 	hangs := len(b.awaited) > 0 && now-b.awaited[0].recall.began > promptly
-	return !hangs && c.clearedAt-now <= penalty*c.longest
+	_, tolerated := c.termsLocked()
+	return !hangs && c.clearedAt-now <= tolerated
+}
+
+// termsLocked returns the factor by which delays add to the arrears, and the most arrears with which a proxy gets a sublease.
+func (c *conduct) termsLocked() (factor, tolerated time.Duration) {
+	if c.isReadOnly {
+		return readerPenalty, c.longest // see noteSublease
+	}
+	return penalty, penalty * c.longest
 }
 
 // chargeLocked adds the notices that have ended to the arrears.
@@ -136,7 +152,8 @@ func (c *conduct) chargeLocked(now time.Duration) {
 		if n.ends > due {
 			c.of.Late.Add(1)
 			late := max(n.ends-max(due, c.chargedUntil), 0)
-			c.clearedAt, c.chargedUntil = max(c.clearedAt, n.ends)+penalty*late, max(c.chargedUntil, n.ends)
+			factor, _ := c.termsLocked()
+			c.clearedAt, c.chargedUntil = max(c.clearedAt, n.ends)+factor*late, max(c.chargedUntil, n.ends)
 		}
 		c.notices[0] = nil
 	}

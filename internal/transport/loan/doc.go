@@ -4,7 +4,7 @@
 //
 //	message.go   what a proxy and a controller say to each other
 //	pipe.go      their connection, on which messages arrive in the order in which they were queued
-//	ledger.go    who has which copy, and whether a write may go on
+//	ledger.go    which proxy has which copy, and whether a write may go on
 //	borrower.go  the proxies of a controller, and how long each may delay writes
 //
 // A proxy uses a copy only during a sublease, which is a part of the leader's read lease. A recall ends when the proxy confirms

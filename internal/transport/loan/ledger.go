@@ -99,7 +99,8 @@ type Offer struct {
 	IsCurrent func() bool
 }
 
-// Lend answers a Want with a Copy, unless writes of its key were attempted within its Quiet, or memory is short.
+// Lend answers a Want with a Copy, unless writes of its key were attempted within its Quiet, the proxy has it under
+// another ID, or memory is short.
 func (l *Ledger) Lend(to *Borrower, want *Message, o Offer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,10 +117,13 @@ func (l *Ledger) Lend(to *Borrower, want *Message, o Offer) {
 		a = &account{Borrower: to, shard: want.Shard}
 		l.accounts[to] = a
 	}
-	if !l.takeLocked(holdingBytes) {
+	l.removeLocked(r, func(h holding) bool { return h.isVoid(now) })
+	// With any number of IDs for one key, a proxy could make all writes wait for this lock.
+	hasOtherID := slices.ContainsFunc(r.copies, func(h holding) bool { return h.by == a && h.id != want.ID })
+	if hasOtherID || !l.takeLocked(holdingBytes) {
 		return
 	}
-	l.removeLocked(r, func(h holding) bool { return h.isVoid(now) || (h.by == a && h.id == want.ID) })
+	l.removeLocked(r, func(h holding) bool { return h.by == a })
 	left := min(o.Left, Longest)
 	r.copies = append(r.copies, holding{a, want.ID, now + left})
 	to.conduct.of.Lent.Add(1)

@@ -148,6 +148,17 @@ func TestWhatIsNotLent(t *testing.T) {
 	d.expect("a closed ledger lends nothing", !d.lends(b, offerOf(4)))
 }
 
+// Each further copy would make the work under the ledger's lock longer, for which the writes of all keys wait.
+func TestProxyGetsOneCopyOfAKey(t *testing.T) {
+	d := newDesk(t)
+	b := d.holder("a", 1)
+	for id := range uint64(1000) {
+		d.Lend(b, &Message{ID: 2 + id}, offerOf(1))
+	}
+	d.expect("it gets no copy with another ID", len(d.sent(b)) == 0 && d.budget.Loans.Used() == recordBytes+holdingBytes)
+	d.expect("its copy is replaced", d.lends(b, offerOf(1)) && d.budget.Loans.Used() == recordBytes+holdingBytes)
+}
+
 // The proxy waits as long as it can with each confirmation, or gives none, and may connect anew for each key.
 func TestProxyCannotDelayWritesAgainAndAgain(t *testing.T) {
 	for _, delay := range []time.Duration{2 * promptly, lease, WithMargin(lease)} {
@@ -170,6 +181,26 @@ func TestProxyCannotDelayWritesAgainAndAgain(t *testing.T) {
 		}
 		d.holder("another user", 1<<40)
 	}
+}
+
+func TestReaderThatHasHungOnceGetsNoSubleaseForLong(t *testing.T) {
+	d := newDesk(t)
+	connect := func() *Borrower {
+		return &Borrower{Pipe: newPipe(t.Context(), maxFields), conduct: d.borrowers.join(Identity{User: "reader", IsReadOnly: true})}
+	}
+	b := connect()
+	d.expect("it gets subleases", d.lends(b, offerOf(1)) && d.lends(b, offerOf(2)) && d.sublets(b) && d.sublets(b))
+	d.Recall(hashOf(1))
+	d.now += promptly
+	b.Confirmed(1)
+	d.expect("it may take its time", d.sublets(b))
+	d.Recall(hashOf(2))
+	for d.now += time.Second; d.now < 50*time.Minute; d.now += time.Minute {
+		b = connect()
+		d.expect("a new pipe gets no sublease", d.lends(b, offerOf(3)) && !d.sublets(b))
+	}
+	d.now += time.Second
+	d.expect("it gets one in the end", d.sublets(b))
 }
 
 func TestProxyThatHasHungOnceGetsSubleasesAgain(t *testing.T) {
