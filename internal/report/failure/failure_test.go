@@ -67,19 +67,21 @@ func TestListInTheDocs(t *testing.T) {
 
 // Programs retry a write after the beginnings that the manual names.
 func TestRuleInTheDocs(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/topics/levels.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	rule := regexp.MustCompile(`- After .*a retry is safe`).FindString(string(page))
-	beginnings := regexp.MustCompile("`(.*?)`").FindAllStringSubmatch(rule, -1)
-	if len(beginnings) == 0 {
-		t.Fatal("the manual has no rule")
-	}
-	for _, safe := range beginnings {
-		for _, f := range catalogue {
-			if strings.HasPrefix(f.Text, safe[1]) && f.Outcome == Unknown {
-				t.Errorf("%q begins with %s, but may have been executed", f.Text, safe[0])
+	for _, name := range []string{"guide/connect.md", "reference/errors.md"} {
+		page, err := os.ReadFile("../../../docs/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		rule := regexp.MustCompile(`After .*a retry is safe`).FindString(string(page))
+		beginnings := regexp.MustCompile("`(.*?)`").FindAllStringSubmatch(rule, -1)
+		if len(beginnings) == 0 {
+			t.Errorf("%s has no rule", name)
+		}
+		for _, safe := range beginnings {
+			for _, f := range catalogue {
+				if strings.HasPrefix(f.Text, safe[1]) && f.Outcome == Unknown {
+					t.Errorf("%s: %q begins with %s, but may have been executed", name, f.Text, safe[0])
+				}
 			}
 		}
 	}
