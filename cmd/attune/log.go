@@ -42,6 +42,8 @@ func newLogger(format string, level zap.AtomicLevel) (log *zap.Logger, dropped *
 
 // droppedLinesMetric returns the metric of a proxy for the count of newLogger. It has the name that it has at a controller.
 func droppedLinesMetric(dropped *atomic.Uint64) prometheus.Collector {
-	opts := prometheus.CounterOpts{Name: "attune_log_dropped_total", Help: "Log lines that the reader of the log did not take."}
-	return prometheus.NewCounterFunc(opts, func() float64 { return float64(dropped.Load()) })
+	desc := prometheus.NewDesc("attune_log_dropped_total", "Log lines that the reader of the log did not take.", nil, nil)
+	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
+		out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(dropped.Load()))
+	})
 }

@@ -21,7 +21,7 @@ var rewrite = flag.Bool("rewrite", false, "write the metrics of the code into do
 // TestGeneratedTablesOfMetrics takes the metrics from the source, as no single setup exports all of them.
 func TestGeneratedTablesOfMetrics(t *testing.T) {
 	t.Chdir(root)
-	for process, folders := range map[string][]string{"controller": {"controller", "cmd"}, "proxy": {"proxy", "cmd"}} {
+	for process, folders := range map[string][]string{"controller": {"controller"}, "proxy": {"proxy", "cmd"}} {
 		var rows []string
 		for _, folder := range folders {
 			rows = append(rows, metricRows(t, folder)...)
@@ -47,6 +47,9 @@ func metricRows(t *testing.T, folder string) (rows []string) {
 			return err
 		}
 		for node := range ast.Preorder(f) {
+			if isMetricOptions(node) {
+				t.Errorf("%s: describe each metric with prometheus.NewDesc, so that the manual lists it", file)
+			}
 			if !describesMetric(node) {
 				continue
 			}
@@ -76,6 +79,12 @@ func describesMetric(node ast.Node) bool {
 	}
 	function, ok := call.Fun.(*ast.SelectorExpr)
 	return ok && function.Sel.Name == "NewDesc"
+}
+
+// isMetricOptions reports whether node names a type with which package prometheus describes a metric by itself.
+func isMetricOptions(node ast.Node) bool {
+	name, ok := node.(*ast.Ident)
+	return ok && slices.Contains([]string{"CounterOpts", "GaugeOpts", "HistogramOpts", "SummaryOpts"}, name.Name)
 }
 
 // stringsIn returns the string literals below node, in their order.
