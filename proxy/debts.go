@@ -19,13 +19,20 @@ const (
 // debt is the removal of a key's value, if that is old enough.
 type debt struct {
 	key string
+	terms
+}
+
+// terms are what is stored for the key of a debt.
+type terms struct {
 	cutoffs
+	// lacksLasting is set once a read has shown that the key has no value with eviction=none.
+	lacksLasting bool
 }
 
 func (d debt) size() int64 { return int64(len(d.key)) + debtBytes }
 
-// sparesLasting reports whether any value stays if its keyspace has eviction=none.
-func (d debt) sparesLasting() bool { return d.lastingBefore.IsZero() }
+// mayLeaveValue reports whether the old value may stay for good, as its keyspace may have eviction=none.
+func (d debt) mayLeaveValue() bool { return d.lastingBefore.IsZero() && !d.lacksLasting }
 
 // cutoffs are the times before which a value must have been written to be removed.
 type cutoffs struct {
@@ -47,12 +54,12 @@ type debts struct {
 	added chan struct{} // wakes port.payAll
 
 	mu      sync.Mutex
-	room    int64                        // in bytes
-	byLogin map[login]map[string]cutoffs // its logins are those of the text dialect
+	room    int64                      // in bytes
+	byLogin map[login]map[string]terms // its logins are those of the text dialect
 }
 
 func newDebts(room int64) *debts {
-	return &debts{added: make(chan struct{}, 1), room: room, byLogin: make(map[login]map[string]cutoffs)}
+	return &debts{added: make(chan struct{}, 1), room: room, byLogin: make(map[login]map[string]terms)}
 }
 
 // add records a debt, or extends the one for its key. It returns false if there is no room.
@@ -69,14 +76,28 @@ func (all *debts) add(as login, d debt) bool {
 		all.count.Add(1)
 	}
 	if all.byLogin[as] == nil {
-		all.byLogin[as] = make(map[string]cutoffs)
+		all.byLogin[as] = make(map[string]terms)
 	}
-	all.byLogin[as][d.key] = cutoffs{later(earlier.before, d.before), later(earlier.lastingBefore, d.lastingBefore)}
+	d.cutoffs = cutoffs{later(earlier.before, d.before), later(earlier.lastingBefore, d.lastingBefore)}
+	d.lacksLasting = earlier.lacksLasting
+	all.byLogin[as][d.key] = d.terms
 	select {
 	case all.added <- struct{}{}:
 	default:
 	}
 	return true
+}
+
+// noteNoLasting sets lacksLasting in the debt for a key, if there still is one.
+func (all *debts) noteNoLasting(as login, key string) {
+	as.binary = false
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	owed, known := all.byLogin[as][key]
+	if known {
+		owed.lacksLasting = true
+		all.byLogin[as][key] = owed
+	}
 }
 
 // end forgets the debt for a key if d covers it, and reports whether there was such a debt.

@@ -330,3 +330,25 @@ func TestFailuresWithNoReplyResetNoConnection(t *testing.T) {
 		u.ask("get j\r\n", serverError(failure.EarlierWrite))
 	})
 }
+
+// As at sequential without a quorum, in a cluster where some keyspace has eviction=none.
+func TestFailedSetOfACacheKeyHarmsNoOtherKey(t *testing.T) {
+	others := "VALUE j 0 1\r\nv\r\nEND\r\n"
+	for examined, reply := range map[string]string{
+		"ME k cas=7 size=2 age=5000 evict=yes\r\n": others,
+		"EN\r\n":                      others,
+		serverError(failure.NoQuorum): serverError(failure.OldValue),
+	} {
+		play(t, nil, func(s *stage) {
+			s.failAll()
+			for _, f := range []*fake{s.a, s.b} {
+				f.answer("me", examined)
+				f.answer("get j", others)
+			}
+			u := s.connect()
+			u.ask(set("k"), removalOwed(failure.NoQuorum))
+			u.ask("get j k\r\n", reply)
+			s.expectDebts(1, 0, 0, 0)
+		})
+	}
+}

@@ -202,6 +202,8 @@ func (f *fake) responseTo(line string) string {
 		return string(protocol.Announcement{Ready: f.why == "", Why: f.why, Logins: protocol.NoLogins, Once: f.once, Clock: f.clock, Minority: f.minority, Keys: f.keys}.Append(nil))
 	case strings.HasSuffix(line, " C0") && !f.takesPayments:
 		return "NF\r\n"
+	case strings.HasSuffix(line, " "+protocol.AgeFlag) && !f.takesPayments:
+		return "EN\r\n"
 	case strings.HasPrefix(line, "quit "):
 		f.received = append(f.received, describeNumbering(line))
 		return ""

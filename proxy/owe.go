@@ -67,7 +67,7 @@ func (s *session) forgive(c *command) {
 		return
 	}
 	sent := s.arrival.readSince
-	if s.port.debts.end(s.login, debt{string(op.Key.Text), cutoffs{sent, sent}}) {
+	if s.port.debts.end(s.login, debt{key: string(op.Key.Text), cutoffs: cutoffs{sent, sent}}) {
 		s.port.proxy.counts.needless.Add(1)
 	}
 }
@@ -106,7 +106,7 @@ func (s *session) payFirst(commands []command) {
 // value that may stay for good must not look missing.
 func (pt *port) withholdOldValues(c *command, keys protocol.Keys) {
 	unpaid := slices.Concat(slices.Collect(maps.Values(pt.debtsOf([]command{*c})))...)
-	mayStay := keys == protocol.AnyKeys && slices.ContainsFunc(unpaid, debt.sparesLasting)
+	mayStay := keys == protocol.AnyKeys && slices.ContainsFunc(unpaid, debt.mayLeaveValue)
 	switch {
 	case len(unpaid) == 0:
 	case c.isTextGet() && c.hasSeveralKeys() && !mayStay:

@@ -75,8 +75,6 @@ type payment struct {
 type step struct {
 	debt
 	flags string
-	// isCurrent is set once the controller has the item and the clock of the leader or the owner.
-	isCurrent bool
 }
 
 // run makes one attempt at c, which may be nil. It ends at the first batch that is in vain.
@@ -115,6 +113,7 @@ func (p *payment) dial(ctx context.Context, c *controller) (net.Conn, error) {
 }
 
 func (p *payment) payBatch(debts []debt) {
+	debts = p.spareLasting(debts)
 	for range maxLooks {
 		var old []step
 		old, debts = p.examine(debts)
@@ -123,6 +122,28 @@ func (p *payment) payBatch(debts []debt) {
 	for _, d := range debts {
 		p.end(d, &p.port.proxy.counts.needless)
 	}
+}
+
+// spareLasting ends the debts whose value stays because of eviction=none, and returns the others. It comes first and only reads, as
+// a write may take longer to fail than commands wait.
+func (p *payment) spareLasting(debts []debt) (rest []debt) {
+	var unknown []step
+	for _, d := range debts {
+		if d.mayLeaveValue() {
+			unknown = append(unknown, step{d, protocol.AgeFlag})
+		}
+	}
+	spared := make(map[string]bool)
+	p.ask("me", unknown, func(s step, response []byte) {
+		switch value, found := protocol.ParseValueAge(response); {
+		case found && value.Lasting:
+			spared[s.key] = true
+			p.end(s.debt, &p.port.proxy.counts.needless)
+		case found, statusOf(response) == "EN":
+			p.port.debts.noteNoLasting(p.as, s.key)
+		}
+	})
+	return slices.DeleteFunc(slices.Clone(debts), func(d debt) bool { return spared[d.key] })
 }
 
 // examine ends the debts that need no removal. It returns the removals of old values, and the debts whose value was written at about
@@ -134,10 +155,8 @@ func (p *payment) examine(debts []debt) (old []step, unclear []debt) {
 	}
 	began := time.Now()
 	p.ask("md", all, func(s step, response []byte) {
-		isCurrent := statusOf(response) == "EX"
-		mayStay := s.sparesLasting() // a read can show that, even while writes fail
-		if !p.conclude(s.debt, response) && (isCurrent || mayStay) {
-			present = append(present, step{s.debt, protocol.AgeFlag, isCurrent})
+		if !p.conclude(s.debt, response) && statusOf(response) == "EX" {
+			present = append(present, step{s.debt, protocol.AgeFlag})
 		}
 	})
 	p.ask("me", present, func(s step, response []byte) {
@@ -151,7 +170,6 @@ func (p *payment) examine(debts []debt) (old []step, unclear []debt) {
 		switch {
 		case !found:
 			p.conclude(s.debt, response)
-		case !s.isCurrent && !value.Lasting:
 		case latest.Before(cutoff):
 			old = append(old, step{debt: s.debt, flags: "C" + strconv.FormatUint(value.CAS, 10)})
 		case earliest.Before(cutoff):

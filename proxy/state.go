@@ -114,7 +114,7 @@ func (p *Proxy) restoreDebts(former reload.State) {
 func (pt *port) restoreDebts(debtor reload.Debtor, pausedAt time.Time) {
 	as := login{user: string(debtor.User), password: string(debtor.Password)}
 	for _, d := range debtor.Debts {
-		pt.owe(as, debt{string(d.Key), cutoffs{restoreTime(d.Age, pausedAt), restoreTime(d.LastingAge, pausedAt)}})
+		pt.owe(as, debt{key: string(d.Key), cutoffs: cutoffs{restoreTime(d.Age, pausedAt), restoreTime(d.LastingAge, pausedAt)}})
 	}
 }
 
