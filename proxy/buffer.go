@@ -43,6 +43,7 @@ var _ mux.Memory = (*memory)(nil)
 
 func (m *memory) Add(bytes int64) { m.used.Add(bytes) }
 func (m *memory) Free() int64     { return m.limit - m.used.Load() }
+func (m *memory) Limit() int64    { return m.limit }
 
 // take reserves bytes, unless the use would then exceed limit.
 func (m *memory) take(bytes int, limit int64) bool {

@@ -31,7 +31,9 @@ func dialTrunk(t *testing.T, srv *Server) (open func() *mux.Stream) {
 		expect(t, socket, protocol.TrunkCommand, protocol.TrunkResponse)
 		return mux.Conn{Conn: socket, Socket: socket}
 	}
-	first, err := mux.Dial(t.Context(), lane(), &budget.New(0).Replies)
+	windows := &budget.New(0).Replies
+	windows.SetLimit(512 << 10) // so that a stream soon stalls
+	first, err := mux.Dial(t.Context(), lane(), windows)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,6 +20,6 @@
 // # Flow control
 //
 // A stream may have a window of bytes outstanding. The other side gives credit for those that it has read. So the lanes are always
-// read, and a stream whose reader stalls delays no other. Unread input beyond the small window counts against a [Memory]. While that
-// is used up, the other side is told to keep all streams to the small window.
+// read, and a stream whose reader stalls delays no other. Unread input beyond the small window counts against a [Memory]. The other
+// side is told to keep all streams to the medium window once half of that is used, and to the small one while all is.
 package mux

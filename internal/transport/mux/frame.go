@@ -21,8 +21,31 @@ type flags uint16
 const (
 	opens       flags = 1 << iota // it is the first frame of its stream
 	ends                          // it is the last one, and its sender reads no further
-	lacksMemory                   // its sender asks for small windows; this counts only on the main lane
+	lacksMemory                   // its sender offers small windows; this counts only on the main lane
+	hasMemory                     // it offers wide ones; likewise
 )
+
+// offerOf returns the flag for the windows that memory allows, or none for medium ones.
+func offerOf(memory Memory) flags {
+	switch free := memory.Free(); {
+	case free < 0:
+		return lacksMemory
+	case free > memory.Limit()/2:
+		return hasMemory
+	}
+	return 0
+}
+
+// window returns the size of the windows that f offers, in bytes.
+func (f flags) window() int {
+	switch {
+	case f&lacksMemory != 0:
+		return smallWindow
+	case f&hasMemory != 0:
+		return wideWindow
+	}
+	return mediumWindow
+}
 
 var errFrame = errors.New("an invalid frame has arrived")
 

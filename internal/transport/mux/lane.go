@@ -47,10 +47,8 @@ func (l *lane) start() {
 func (l *lane) addHeaderLocked(h header) {
 	t := l.trunk
 	if l == t.main {
-		t.saidLacksMemory = t.memory.Free() < 0
-	}
-	if t.saidLacksMemory {
-		h.flags |= lacksMemory
+		t.offer = offerOf(t.memory)
+		h.flags |= t.offer
 	}
 	if l.queue == nil {
 		l.queue = buffers.Get().(*bytes.Buffer)

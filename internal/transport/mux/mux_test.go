@@ -22,6 +22,7 @@ type account struct {
 
 func (a *account) Add(bytes int64) { a.used.Add(bytes) }
 func (a *account) Free() int64     { return a.limit - a.used.Load() }
+func (a *account) Limit() int64    { return a.limit }
 
 // wire is one end of a connection whose writes take time.
 type wire struct {
@@ -142,7 +143,7 @@ func TestStreamsKeepTheirBytesInOrder(t *testing.T) {
 	for name, prepare := range map[string]func(*pair){
 		"slow main lane": func(p *pair) { p.main.Store(100) },
 		"slow bulk lane": func(p *pair) { p.bulk.Store(100) },
-		"lack of memory": func(p *pair) { p.near.Add(p.near.limit - window); p.far.Add(p.far.limit - window) },
+		"lack of memory": func(p *pair) { p.near.Add(p.near.limit - mediumWindow); p.far.Add(p.far.limit - mediumWindow) },
 		"numbers wrap":   func(p *pair) { p.trunk.last = 1<<32 - 10 },
 	} {
 		for _, run := range []func(*testing.T, func(*Stream), func(*pair)){play, playOnOneLane} {
@@ -170,7 +171,7 @@ func TestStreamsKeepTheirBytesInOrder(t *testing.T) {
 // stall writes to s until that blocks.
 func (p *pair) stall(s *Stream) {
 	s.SetWriteDeadline(time.Now().Add(time.Second))
-	if n, err := s.Write(make([]byte, 4*window)); !errors.Is(err, os.ErrDeadlineExceeded) {
+	if n, err := s.Write(make([]byte, 2*wideWindow)); !errors.Is(err, os.ErrDeadlineExceeded) {
 		p.t.Errorf("%d bytes were taken: %v", n, err)
 	}
 }
@@ -179,7 +180,7 @@ func TestStalledReadersStayWithinTheMemoryAndDelayNoOther(t *testing.T) {
 	play(t, func(s *Stream) {
 		time.Sleep(time.Hour)
 	}, func(p *pair) {
-		p.far.limit = 4 * window
+		p.far.limit = 4 * mediumWindow
 		p.bulk.Store(1)
 		var all sync.WaitGroup
 		for range 100 {
@@ -197,6 +198,20 @@ func TestStalledReadersStayWithinTheMemoryAndDelayNoOther(t *testing.T) {
 	})
 }
 
+func TestWindowsShrinkAsTheMemoryFills(t *testing.T) {
+	for percent, want := range map[int64]int{0: wideWindow, 60: mediumWindow, 110: smallWindow} {
+		play(t, func(*Stream) { time.Sleep(time.Hour) }, func(p *pair) {
+			used := p.far.limit * percent / 100
+			p.far.Add(used)
+			defer p.far.Add(-used)
+			p.exchange(p.first, 1, 1)
+			if n, _ := p.open().WriteUnlessStalled([][]byte{make([]byte, 2*wideWindow)}, time.Second); n != want {
+				p.t.Errorf("with %d %% of the memory used, a stream sends %d bytes ahead, want %d", percent, n, want)
+			}
+		})
+	}
+}
+
 func TestOnlyAReaderThatDoesNotReadStallsAWrite(t *testing.T) {
 	for _, reads := range []bool{false, true} {
 		play(t, func(s *Stream) {
@@ -206,11 +221,13 @@ func TestOnlyAReaderThatDoesNotReadStallsAWrite(t *testing.T) {
 			time.Sleep(time.Hour)
 		}, func(p *pair) {
 			p.bulk.Store(hundredMbit)
+			p.far.Add(p.far.limit / 2)
+			defer p.far.Add(-p.far.limit / 2)
 			var all sync.WaitGroup
 			for range 100 { // a turn comes every 260 ms
 				s := p.open()
 				all.Go(func() {
-					_, err := s.WriteUnlessStalled([][]byte{make([]byte, 2*window)}, 100*time.Millisecond)
+					_, err := s.WriteUnlessStalled([][]byte{make([]byte, 2*mediumWindow)}, 100*time.Millisecond)
 					if errors.Is(err, ErrStalled) == reads {
 						p.t.Errorf("the other side reads: %t, but the write gets %v", reads, err)
 					}
@@ -282,7 +299,7 @@ func TestWritesOfTheSameMomentShareACall(t *testing.T) {
 }
 
 func TestInputOutlastsTheEnd(t *testing.T) {
-	for _, size := range []int{1, window} {
+	for _, size := range []int{1, mediumWindow} {
 		for _, aborts := range []bool{false, true} {
 			play(t, func(s *Stream) {
 				_, _ = s.Read(make([]byte, 1))
@@ -339,7 +356,7 @@ func frame(h header) []byte { return append(h.appendTo(nil), make([]byte, h.size
 // receiveAll gives input to a trunk whose other side reads nothing, and returns that trunk when it has ended.
 func receiveAll(t *testing.T, input []byte, serve func(*Stream)) *Trunk {
 	near, far := net.Pipe()
-	memory := account{limit: window}
+	memory := account{limit: mediumWindow}
 	var all sync.WaitGroup
 	accept := func(s *Stream) {
 		all.Go(func() {
@@ -364,7 +381,7 @@ func receiveAll(t *testing.T, input []byte, serve func(*Stream)) *Trunk {
 
 func TestInvalidFramesEndTheTrunk(t *testing.T) {
 	for name, frames := range map[string][]byte{
-		"beyond the window": bytes.Repeat(frame(header{size: maxData}), window/maxData+1),
+		"beyond the window": bytes.Repeat(frame(header{size: maxData}), wideWindow/maxData+1),
 		"too large":         frame(header{size: maxData + 1}),
 		"unearned credit":   frame(header{credit: 1}),
 		"opened twice":      frame(header{flags: opens}),

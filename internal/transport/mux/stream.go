@@ -12,9 +12,11 @@ const (
 	// SmallWrite is the size in bytes up to which a write takes the main lane. If the other side has read all earlier ones, it
 	// does not block.
 	SmallWrite = 4 << 10
-	// window limits the outstanding bytes of a stream.
-	window = 256 << 10
-	// smallWindow replaces it while the other side lacks memory, and on the main lane if there is another. Bytes within it do not
+	// wideWindow limits the outstanding bytes of a stream. TCP allows about as many, so a far reader takes no more round trips.
+	wideWindow = 4 << 20
+	// mediumWindow replaces it once the other side has used half of its memory.
+	mediumWindow = 256 << 10
+	// smallWindow does so while the other side lacks memory, and on the main lane if there is another. Bytes within it do not
 	// wait for room in a lane.
 	smallWindow = 16 << 10
 )
@@ -62,7 +64,7 @@ func (s *Stream) Read(b []byte) (int, error) {
 	n := s.in.take(b)
 	s.chargeLocked(before)
 	s.owed += n
-	s.creditLocked(window / 2)
+	s.creditLocked(mediumWindow / 2)
 	return n, nil
 }
 
@@ -153,10 +155,10 @@ func (s *Stream) chooseLaneLocked(size int) {
 
 func (s *Stream) windowLocked() int {
 	t := s.trunk
-	if t.peerLacksMemory || (s.lane == t.main && t.bulk != nil) {
+	if s.lane == t.main && t.bulk != nil {
 		return smallWindow
 	}
-	return window
+	return t.peerOffer.window()
 }
 
 // beginFrameLocked queues the header of a frame with size bytes of data. The frame also gives the credit that is owed.
@@ -170,7 +172,7 @@ func (s *Stream) beginFrameLocked(l *lane, size int, f flags) {
 
 // receiveLocked takes a frame of the stream.
 func (s *Stream) receiveLocked(h header, data []byte) error {
-	if h.credit > uint32(s.outstanding) || s.in.size+s.owed+len(data) > window {
+	if h.credit > uint32(s.outstanding) || s.in.size+s.owed+len(data) > wideWindow {
 		return errFrame
 	}
 	s.outstanding -= int(h.credit)

@@ -21,6 +21,8 @@ type Memory interface {
 	Add(bytes int64)
 	// Free returns the bytes that are left. The result is negative if the limit is exceeded.
 	Free() int64
+	// Limit returns the bytes that are left when none are counted.
+	Limit() int64
 }
 
 // Trunk is one side of the connections that carry streams. Its methods may be called concurrently.
@@ -37,8 +39,8 @@ type Trunk struct {
 	last    uint32 // the stream that was opened last
 	err     error  // why the trunk has ended
 
-	// These are the flag lacksMemory of the last frames on the main lane.
-	saidLacksMemory, peerLacksMemory bool
+	// These offer windows, as the last frames on the main lane have done.
+	offer, peerOffer flags
 }
 
 // newTrunk returns a trunk whose main lane is yet to be started, and its first stream.
@@ -165,7 +167,7 @@ func (t *Trunk) deliver(from *lane, h header, data []byte) (opened *Stream, err 
 	}
 	from.frames++
 	if from == t.main {
-		t.peerLacksMemory = h.has(lacksMemory)
+		t.peerOffer = h.flags
 	}
 	s := t.streams[h.stream]
 	switch {
@@ -187,7 +189,7 @@ func (t *Trunk) deliver(from *lane, h header, data []byte) (opened *Stream, err 
 	}
 	if h.has(ends) {
 		s.endLocked(io.EOF)
-	} else if s.in.size > smallWindow && !t.saidLacksMemory && t.memory.Free() < 0 {
+	} else if s.in.size > smallWindow && offerOf(t.memory).window() < t.offer.window() {
 		s.creditLocked(0) // any frame on the main lane says so
 	}
 	return opened, nil
