@@ -6,6 +6,9 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
 )
 
 func realSockets(t *testing.T) (near, far *net.TCPConn) {
@@ -66,4 +69,26 @@ func TestKernelTellsWhenInputHasArrived(t *testing.T) {
 	if age := time.Since(s.sentAt()); age < 7*kernelTick {
 		t.Errorf("the input counts as %v old", age)
 	}
+}
+
+// A path with a wrong MTU loses larger ones, and all clients would wait for them.
+func TestControllerSendsSmallPacketsOnTheMainLane(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	c := &controller{addr: l.Addr().String(), port: &port{proxy: New(Options{Log: zap.NewNop()})}}
+	go c.openStanding(t.Context())
+	far, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer far.Close()
+	control(far, func(fd int) {
+		const headers = 60
+		if size, err := unix.GetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_MAXSEG); err != nil || size+headers > 1280 {
+			t.Errorf("a segment has %d bytes: %v", size, err)
+		}
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/address"
 	"github.com/attunekv/attune/internal/transport/mux"
+	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -21,7 +22,7 @@ var errNoTrunk = errors.New("it takes no trunk")
 // trunk works. trunk is nil if the controller takes none.
 func (c *controller) openStanding(ctx context.Context) (conn net.Conn, trunk *mux.Trunk, err error) {
 	p := c.port.proxy
-	lane, err := c.dialLane(ctx)
+	lane, err := c.dialLane(ctx, p.dialForSmallPackets)
 	if errors.Is(err, errNoTrunk) {
 		conn, err = c.dial(ctx, p.access(login{}), func(socket net.Conn) net.Conn { return socket })
 		return conn, nil, err
@@ -38,9 +39,18 @@ func (c *controller) openStanding(ctx context.Context) (conn net.Conn, trunk *mu
 	return conn, first.Trunk(), err
 }
 
+// dialForSmallPackets opens the socket of a main lane.
+func (p *Proxy) dialForSmallPackets(ctx context.Context, kind, addr string) (net.Conn, error) {
+	if p.o.Net != nil || kind != "tcp" {
+		return network.Dialer(p.o.Net)(ctx, kind, addr)
+	}
+	dialer := net.Dialer{Control: mux.LimitPackets}
+	return p.names.DialWith(ctx, func(ctx context.Context, addr string) (net.Conn, error) { return dialer.DialContext(ctx, kind, addr) }, addr)
+}
+
 // dialLane opens a connection for a trunk.
-func (c *controller) dialLane(ctx context.Context) (lane mux.Conn, err error) {
-	lane.Conn, err = c.dial(ctx, client.Access{TLS: c.port.proxy.o.Access.TLS}, func(socket net.Conn) net.Conn {
+func (c *controller) dialLane(ctx context.Context, open network.DialFunc) (lane mux.Conn, err error) {
+	lane.Conn, err = c.dialWith(ctx, open, client.Access{TLS: c.port.proxy.o.Access.TLS}, func(socket net.Conn) net.Conn {
 		resetAtClose(socket)
 		lane.Socket = mux.NewSocket(socket)
 		return lane.Socket
@@ -82,7 +92,7 @@ func (c *controller) keepBulkLane(ctx context.Context, trunk *mux.Trunk) {
 func (c *controller) joinBulkLane(ctx context.Context, trunk *mux.Trunk) error {
 	ctx, cancel := context.WithTimeout(ctx, reconnectAfter)
 	defer cancel()
-	lane, err := c.dialLane(ctx)
+	lane, err := c.dialLane(ctx, network.Dialer(c.port.proxy.o.Net))
 	if err != nil {
 		return err
 	}

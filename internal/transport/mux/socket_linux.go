@@ -13,6 +13,8 @@ const (
 	maxUnsent = 64 << 10
 	// deadAfter ends a connection whose bytes are not acknowledged. Keepalive watches only a connection with none in transit.
 	deadAfter = time.Minute
+	// smallSegment is the data in a packet of 1280 bytes, the least MTU of IPv6.
+	smallSegment = 1220
 )
 
 func setOptions(socket net.Conn) {
@@ -28,5 +30,13 @@ func setOptions(socket net.Conn) {
 	_ = raw.Control(func(fd uintptr) {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent)
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(deadAfter.Milliseconds()))
+	})
+}
+
+// LimitPackets is the [net.Dialer.Control] for the main lane over TCP. It makes both sides send packets that pass a path with
+// a wrong MTU. Otherwise one large packet would block all streams.
+func LimitPackets(_, _ string, socket syscall.RawConn) error {
+	return socket.Control(func(fd uintptr) {
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, smallSegment) // other paths work without it
 	})
 }

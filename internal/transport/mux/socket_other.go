@@ -2,6 +2,12 @@
 
 package mux
 
-import "net"
+import (
+	"net"
+	"syscall"
+)
 
 func setOptions(net.Conn) {}
+
+// LimitPackets has an effect only on Linux.
+func LimitPackets(_, _ string, _ syscall.RawConn) error { return nil }
