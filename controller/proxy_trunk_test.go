@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/access/tlsfiles"
+	"github.com/attunekv/attune/internal/report/failure"
 	attuneproxy "github.com/attunekv/attune/proxy"
 	"github.com/attunekv/attune/test/simnet"
 )
@@ -78,5 +80,33 @@ func TestTrunkAdmitsNoClientOnceItsCAIsReplaced(t *testing.T) {
 			t.Error(err)
 		}
 		dialAddr(t, l.Addr().String()).ask("get k\r\n", "END\r\n")
+	})
+}
+
+func TestLoginOfTheProxyCostsANewClientNoRoundTrip(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		cfg.AuthFile = authFile(t, "app:secret")
+		var password atomic.Value
+		password.Store("secret")
+		o := attuneproxy.Options{Password: func() string { return password.Load().(string) }}
+		o.Access.User = "app"
+		addr := StartProxy(t, o, start(t, cfg).Addrs()[0])
+		time.Sleep(time.Second)
+		const distance = 10 * time.Millisecond
+		simnet.Of(t).SetDistance(func(_, _ netip.Addr) time.Duration { return distance })
+		c := dialAddr(t, addr)
+		get := func() time.Duration {
+			began := time.Now()
+			c.ask("get k\r\n", "END\r\n")
+			return time.Since(began)
+		}
+		if first, second := get(), get(); first > second+distance {
+			t.Errorf("the first get takes %v, and the second %v", first, second)
+		}
+
+		password.Store("wrong")
+		dialAddr(t, addr).ask("get k\r\n", "SERVER_ERROR "+failure.ProxyAlone.Error()+"\r\n")
 	})
 }

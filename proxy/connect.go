@@ -21,8 +21,13 @@ func (s *session) connect(a *attempt) (reused bool, err error) {
 		}
 		reused = r.returnHome(a.At, writes)
 	}
+	needsGreeting := false
 	if !reused {
-		l, err := s.open(*a)
+		l := s.openAtOnce(a)
+		if l == nil {
+			l, err = s.open(*a)
+			needsGreeting = writes || r.served
+		}
 		if err != nil {
 			a.At.probeSoon()
 			return false, err
@@ -30,10 +35,32 @@ func (s *session) connect(a *attempt) (reused bool, err error) {
 		r.use(l)
 	}
 	r.link.wait = wait{ctx: s.ctx, attempt: *a}
-	if !reused && (writes || r.served) {
+	if needsGreeting {
 		err = s.greet()
 	}
 	return reused, err
+}
+
+// openAtOnce returns a link that costs no round trip, or nil. It is for the first commands of a client, if these can be repeated
+// should the controller not serve the link.
+func (s *session) openAtOnce(a *attempt) *link {
+	isFirst := !s.route.served && a.Turn == retry.First
+	isRepeatable := a.Kind == retry.Reads || a.Numbers.Once == protocol.OnceAll
+	// A client awaits the result of its own login. Where logins are optional, one is not sure to precede the commands behind it.
+	loginCanWait := s.login.user == "" && a.At.announcedLogins() == protocol.RequiredLogins
+	trunk := a.At.trunkForLinks()
+	if !isFirst || !isRepeatable || trunk == nil || !a.At.responds() {
+		return nil
+	}
+	if !s.isAnonymous() && !loginCanWait {
+		return nil
+	}
+	l := newLink(a.At)
+	if l.openStream(trunk) != nil {
+		return nil
+	}
+	l.owesLogin = !s.isAnonymous()
+	return l
 }
 
 // open opens a link. It gives up when the wait for a read would end.

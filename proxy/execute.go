@@ -69,8 +69,11 @@ func (x *execution) run() {
 		case retry.Connect:
 			e = x.connect(len(x.commands) - action.To)
 		case retry.Send:
-			x.send(action.To)
-			e = x.receive(awaited)
+			if err := x.send(action.To); err != nil {
+				e = x.lose(awaited, err)
+			} else {
+				e = x.receive(awaited)
+			}
 		case retry.Receive:
 			e = x.receive(awaited)
 		case retry.Release:
@@ -122,18 +125,23 @@ func (x *execution) connect(commands int) event {
 	reused, err := s.connect(a)
 	switch {
 	case err != nil:
-		s.route.closeLink()
-		e := x.outcome(retry.Unreachable)
-		e.Err = err
-		return e
+		return x.unreachable(err)
 	case reused:
 		return x.outcome(retry.Reconnected)
 	}
 	return x.outcome(retry.Connected)
 }
 
-// send sends the pending commands from an index on.
-func (x *execution) send(from int) {
+// unreachable closes a link that the controller does not serve.
+func (x *execution) unreachable(why error) event {
+	x.session.route.closeLink()
+	e := x.outcome(retry.Unreachable)
+	e.Err = why
+	return e
+}
+
+// send sends the pending commands from an index on. Only a login that goes with them can fail.
+func (x *execution) send(from int) error {
 	s, commands := x.session, x.commands[from:]
 	a := x.round.Attempt()
 	if a.Numbers.Exist() {
@@ -141,7 +149,15 @@ func (x *execution) send(from int) {
 	}
 	s.segments = s.requests(s.segments[:0], commands, a.Numbers.Exist())
 	x.link = s.route.link
+	if x.link.resetsTrunk(a) {
+		a.At.lastWriteWithoutReceipt.set(x.now)
+	}
+	if x.link.owesLogin {
+		defer clear(s.segments) // the link has a copy
+		return x.link.sendWithLogin(s.login, s.segments)
+	}
 	x.link.send(s.segments)
+	return nil
 }
 
 // release ends an attempt.

@@ -63,6 +63,8 @@ type controller struct {
 	lastClock   news // the last news with a clock; only follow uses it
 	// trunk has the standing connection as its first stream. It is nil without one, and for a controller that takes no trunk.
 	trunk atomic.Pointer[mux.Trunk]
+	// lastWriteWithoutReceipt is when such a write was last sent on a trunk.
+	lastWriteWithoutReceipt moment
 
 	probed  atomic.Pointer[probed] // nil before the first probe
 	recheck chan struct{}          // see probeSoon
@@ -290,20 +292,40 @@ func (s *standing) patience(now time.Time) time.Duration {
 }
 
 func (s *standing) Read(b []byte) (n int, err error) {
-	for _, wait := range []time.Duration{s.patience(time.Now()) - secondLook, secondLook, reconnectAfter} {
-		if wait == reconnectAfter && s.of.state() != unreachable {
-			s.of.report(news{state: silent, why: "it does not respond"})
-		}
+	timesOut := func(wait time.Duration) bool {
 		s.conn.SetReadDeadline(time.Now().Add(wait))
 		n, err = s.conn.Read(b)
-		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+		if n > 0 {
+			s.noteArrival(time.Now())
+		}
+		return n == 0 && errors.Is(err, os.ErrDeadlineExceeded)
+	}
+	if !timesOut(s.patience(time.Now()) - secondLook) {
+		return n, err
+	}
+	// On a slow network, the announcement waits behind the responses for other streams.
+	for range reconnectAfter / secondLook {
+		before := s.framesArrived()
+		if !timesOut(secondLook) {
+			return n, err
+		}
+		if s.framesArrived() == before {
 			break
 		}
 	}
-	if n > 0 {
-		s.noteArrival(time.Now())
+	if s.of.state() != unreachable {
+		s.of.report(news{state: silent, why: "it does not respond"})
 	}
+	timesOut(reconnectAfter)
 	return n, err
+}
+
+// framesArrived counts those of the whole trunk. It is 0 without one.
+func (s *standing) framesArrived() uint64 {
+	if trunk := s.of.trunk.Load(); trunk != nil {
+		return trunk.Arrived()
+	}
+	return 0
 }
 
 func (s *standing) noteArrival(now time.Time) {

@@ -25,6 +25,7 @@ type link struct {
 	conn       net.Conn    // with TLS, if the controller has that
 	socket     net.Conn    // beneath all wrappers
 	stream     *mux.Stream // the same as socket, or nil
+	owesLogin  bool        // the login is to go with the first requests
 	in         buffer
 	wait       wait
 	deadline   time.Time // for reads of conn
@@ -32,15 +33,24 @@ type link struct {
 	sending    chan struct{} // closed when a large round is written; nil if there is none
 }
 
-func openLink(ctx context.Context, to *controller, as login) (l *link, err error) {
-	l = &link{to: to, generation: to.connections.Load()}
+// newLink returns a link that is yet to be opened.
+func newLink(to *controller) *link {
 	// Responses leave half of the memory to requests, as a response that does not fit can be passed on in pieces.
 	m := &to.port.proxy.memory
-	l.in = buffer{memory: m, limit: m.limit / 2}
+	return &link{to: to, generation: to.connections.Load(), in: buffer{memory: m, limit: m.limit / 2}}
+}
+
+func (l *link) openStream(trunk *mux.Trunk) (err error) {
+	l.stream, err = trunk.Open()
+	l.socket, l.conn = l.stream, l.stream
+	return err
+}
+
+func openLink(ctx context.Context, to *controller, as login) (l *link, err error) {
+	l = newLink(to)
 	if trunk := to.trunkForLinks(); trunk != nil {
-		l.stream, err = trunk.Open()
+		err = l.openStream(trunk)
 		if err == nil {
-			l.socket = l.stream
 			l.conn, err = to.logIn(ctx, l.stream, as)
 		}
 		return l, err

@@ -1,7 +1,9 @@
 package proxy
 
 import (
+	"bytes"
 	"errors"
+	"net"
 	"time"
 
 	"github.com/attunekv/attune/client"
@@ -107,3 +109,39 @@ func (s *session) atCurrent(try func(*attempt) error) error {
 	}
 	return err
 }
+
+// sendWithLogin sends a login and requests in one write, and waits for the response to the login. A controller executes nothing
+// on a stream after it has rejected a login there.
+func (l *link) sendWithLogin(as login, segments [][]byte) error {
+	l.owesLogin = false
+	_, err := l.to.logIn(l.wait.ctx, loginAhead{l.conn, l, segments}, as)
+	return err
+}
+
+// loginAhead is a link as its login uses it. The link keeps the control of its deadlines, and of its end.
+type loginAhead struct {
+	net.Conn
+	link     *link
+	requests [][]byte
+}
+
+func (c loginAhead) Write(login []byte) (int, error) {
+	c.link.send(append([][]byte{bytes.Clone(login)}, c.requests...))
+	return len(login), nil
+}
+
+func (c loginAhead) Read(b []byte) (int, error) {
+	in := &c.link.in
+	if len(in.bytes()) == 0 {
+		if err := in.fill(c.link); err != nil {
+			return 0, err
+		}
+	}
+	if isRefusal(in.bytes()) {
+		return 0, errTooManyConnections
+	}
+	return copy(b, in.take(min(len(b), len(in.bytes())))), nil
+}
+
+func (loginAhead) SetDeadline(time.Time) error { return nil }
+func (loginAhead) Close() error                { return nil }

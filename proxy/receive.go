@@ -51,11 +51,15 @@ func (x *execution) receive(i int) event {
 // lose closes the link, on which the pending commands from index i on are in flight.
 func (x *execution) lose(i int, err error) event {
 	s, a := x.session, x.round.Attempt()
+	if errors.Is(err, errTooManyConnections) || isRejection(err) { // the controller has executed nothing
+		a.At.probeSoon()
+		return x.unreachable(err)
+	}
 	if errors.Is(err, io.EOF) {
 		err = errors.New("it has closed the connection")
 	}
 	if a.Kind != retry.Reads {
-		s.stranded.note(x.link, a.Numbers.Once == protocol.OnceAll)
+		s.stranded.note(x.link, a)
 	}
 	if a.Kind != retry.Reads && !a.Numbers.Exist() {
 		s.port.log.Warn("the outcome of writes is unknown", zap.Stringer("controller", a.At), zap.Int("writes", countPending(x.commands[i:])), zap.Error(err))

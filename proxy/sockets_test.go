@@ -85,18 +85,25 @@ func TestClientThatClosesOnlyItsSendingSideIsServed(t *testing.T) {
 
 func TestWritesThatTheirClientHasGivenUpFail(t *testing.T) {
 	for _, timeout := range []time.Duration{5 * time.Millisecond, 50 * time.Millisecond, 150 * time.Millisecond} {
-		playNumbered(t, nil, func(s *stage) {
-			s.a.host.Freeze(true)
-			u := s.connect()
-			u.send("delete k\r\n")
-			time.Sleep(timeout)
-			u.closeWrite()
-			if got, _ := io.ReadAll(u); !strings.HasPrefix(string(got), "SERVER_ERROR ") {
-				t.Errorf("after %v, the client has got %q", timeout, got)
-			}
-			s.expect(s.b)
-			s.expectMetrics(`attune_proxy_failed_commands_total{outcome="not_executed"} 1`)
-		})
+		// Only a write with a receipt is sent before the controller has answered a greeting.
+		for once, outcome := range map[protocol.Once]string{protocol.OnceNever: "not_executed", protocol.OnceAll: "unknown"} {
+			play(t, nil, func(s *stage) {
+				s.announce(once)
+				s.a.host.Freeze(true)
+				u := s.connect()
+				u.send("delete k\r\n")
+				time.Sleep(timeout)
+				u.closeWrite()
+				if got, _ := io.ReadAll(u); !strings.HasPrefix(string(got), "SERVER_ERROR ") {
+					t.Errorf("after %v, the client has got %q", timeout, got)
+				}
+				s.a.host.Freeze(false)
+				time.Sleep(time.Second)
+				s.expect(s.a)
+				s.expect(s.b)
+				s.expectMetrics(`attune_proxy_failed_commands_total{outcome="` + outcome + `"} 1`)
+			})
+		}
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/internal/resource/sleep"
@@ -13,6 +15,7 @@ import (
 	"github.com/attunekv/attune/internal/transport/mux"
 	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/retry"
 )
 
 // errNoTrunk is the answer of release 0.9.0.
@@ -109,7 +112,7 @@ func (c *controller) trunkForLinks() *mux.Trunk {
 }
 
 // logIn logs in on a stream. After an error, the stream is closed.
-func (c *controller) logIn(ctx context.Context, stream *mux.Stream, as login) (net.Conn, error) {
+func (c *controller) logIn(ctx context.Context, stream net.Conn, as login) (net.Conn, error) {
 	access := c.port.proxy.access(as)
 	if access.User == "" {
 		return stream, nil
@@ -129,7 +132,7 @@ type stranded []*mux.Trunk
 
 // note is called before a link is closed whose writes have got no response. Only a receipt makes a late write harmless, and
 // only once that write was repeated. So without receipts, the trunk is reset at once.
-func (all *stranded) note(l *link, haveReceipts bool) {
+func (all *stranded) note(l *link, a *attempt) {
 	// A trunk that works has delivered the writes. To reset it would cost the other sessions their links.
 	if l.stream == nil || (l.to.responds() && !l.isStuck()) {
 		return
@@ -138,7 +141,7 @@ func (all *stranded) note(l *link, haveReceipts bool) {
 		return
 	}
 	*all = append(*all, l.stream.Trunk())
-	if !haveReceipts {
+	if l.resetsTrunk(a) {
 		all.recall()
 	}
 }
@@ -148,4 +151,27 @@ func (all stranded) recall() {
 	for _, trunk := range all {
 		trunk.Abort()
 	}
+}
+
+// resetsTrunk reports whether the trunk of l is reset at once if the attempt leaves a silent controller.
+func (l *link) resetsTrunk(a *attempt) bool {
+	return l.stream != nil && a.Kind != retry.Reads && a.Numbers.Once != protocol.OnceAll
+}
+
+// moment is a time that goroutines share.
+type moment struct {
+	mu sync.Mutex
+	at time.Time
+}
+
+func (m *moment) set(now time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.at = now
+}
+
+func (m *moment) age(now time.Time) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return now.Sub(m.at)
 }

@@ -135,3 +135,54 @@ func TestTrunkThatIsRefusedItsSecondConnectionWorksAndAsksAgain(t *testing.T) {
 		}
 	})
 }
+
+func TestFirstWriteWithAReceiptIsNotPrecededByAGreeting(t *testing.T) {
+	for once, greeted := range map[protocol.Once]bool{protocol.OnceAll: false, protocol.OnceNever: true} {
+		play(t, nil, func(s *stage) {
+			s.announce(once)
+			s.a.change(func() { s.a.distance = 20 * time.Millisecond })
+			if took := s.connect().ask(set("k"), "STORED\r\n"); (took > 20*time.Millisecond) != greeted {
+				t.Errorf("with once=%q, the write takes %v", once, took)
+			}
+		})
+	}
+}
+
+func TestWriteOnAStreamThatIsRefusedIsNotExecuted(t *testing.T) {
+	playNumbered(t, nil, func(s *stage) {
+		for _, f := range []*fake{s.a, s.b} {
+			f.change(func() { f.refusal = tooManyConnections })
+		}
+		s.connect().ask("add k 0 0 1\r\nv\r\n", serverError(failure.ProxyAlone))
+	})
+}
+
+// The pause outlasts the wait of the first write, but not that of the second.
+func TestWriteThatIsGivenUpFailsNoLaterOne(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		first, second := s.connect(), s.connect()
+		first.ask("get k\r\n", "END\r\n")
+		second.ask("get k\r\n", "END\r\n")
+		s.a.host.Freeze(true)
+		first.send("incr a 1\r\n")
+		time.Sleep(400 * time.Millisecond)
+		time.AfterFunc(retry.WriteWait-2*checkEvery, func() { s.a.host.Freeze(false) })
+		second.ask("incr b 1\r\n", "1\r\n")
+	})
+}
+
+// Its announcements are late as they would be behind the responses, on a slow network.
+func TestControllerIsNotSilentWhileItsResponsesArrive(t *testing.T) {
+	for late, want := range map[time.Duration]int{360 * time.Millisecond: 0, 5 * time.Second: 1} {
+		playNumbered(t, nil, func(s *stage) {
+			s.a.change(func() { s.a.announceEvery += late })
+			u := s.connect()
+			for end := time.Now().Add(4 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+				u.ask("get k\r\n", "END\r\n")
+			}
+			if n := s.logs.FilterMessage("a controller is not ready").Len(); n != want {
+				t.Errorf("with announcements that are %v late, it was called silent %d times", late, n)
+			}
+		})
+	}
+}

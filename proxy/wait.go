@@ -18,6 +18,11 @@ const (
 	stuckAfter = 2
 )
 
+var errTooManyConnections = unexpected([]byte(tooManyConnections))
+
+// isRefusal reports whether a controller has answered a new link with errTooManyConnections.
+func isRefusal(input []byte) bool { return bytes.HasPrefix(input, []byte(tooManyConnections)) }
+
 // wait says how long a link waits for responses.
 type wait struct {
 	ctx        context.Context // that of the session
@@ -38,10 +43,10 @@ func (l *link) next(relay protocol.Relay) (part, error) {
 		input := l.in.bytes()
 		size, more, err := relay.Frame(input)
 		switch {
+		case isRefusal(input):
+			return part{}, errTooManyConnections
 		case err != nil:
 			return part{}, err
-		case bytes.HasPrefix(input, []byte(tooManyConnections)):
-			return part{}, unexpected(input)
 		case size > 0 && size <= len(input):
 			return part{bytes: l.in.take(size), more: more}, nil
 		case size > 0 && !l.in.reserve(size):
@@ -82,6 +87,9 @@ func (l *link) stopsWaiting(waited time.Duration, now time.Time) error {
 		return retry.ErrSilent
 	case l.wait.isGreeting:
 		return a.StopsGreeting(waited, now)
+	}
+	if l.resetsTrunk(a) && !l.to.responds() { // that would fail the later writes of other clients before their time
+		waited = min(waited, l.to.lastWriteWithoutReceipt.age(now))
 	}
 	err := a.StopsWaiting(waited, now)
 	if err != nil || a.Kind == retry.Reads {

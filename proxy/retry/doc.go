@@ -7,7 +7,7 @@
 //	action    outcomes
 //	          Began
 //	Connect   Connected, Unreachable
-//	Send      as for Receive
+//	Send      as for Receive, or Unreachable
 //	Receive   Value, Part, Answer, LongAnswer, Failure, Lost
 //	Release   Released
 //	Wait      Waited

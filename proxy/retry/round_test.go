@@ -214,6 +214,10 @@ func TestRandomRounds(t *testing.T) {
 						t.Fatalf("write %d is sent with %+v, but may have been executed with %+v", i, a.Numbers, earlier)
 					}
 				}
+				if rapid.IntRange(0, 9).Draw(t, "refusal") == 9 {
+					e = event{Kind: Unreachable, Err: io.EOF}
+					break
+				}
 				fallthrough
 			case Receive:
 				e = rapid.SampledFrom(responses).Draw(t, "response")

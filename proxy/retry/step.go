@@ -27,7 +27,7 @@ const (
 	Began       EventKind = iota // the first event of a round
 	Connected                    // a new link leads to the controller
 	Reconnected                  // so does a link of an earlier round, which may have ended unnoticed
-	Unreachable                  // there is no link
+	Unreachable                  // there is no link, or the controller has refused it before any command
 	Value                        // a value of a read has come, after which a further attempt could continue
 	Part                         // any other part of a response has come, and more will follow
 	Answer                       // the end of a successful response has come

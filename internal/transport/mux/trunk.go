@@ -36,6 +36,7 @@ type Trunk struct {
 	mu      sync.Mutex // guards the rest, the lanes and the streams
 	bulk    *lane      // the lane for large writes; nil until one has joined
 	streams map[uint32]*Stream
+	arrived uint64 // frames, on both lanes
 	last    uint32 // the stream that was opened last
 	err     error  // why the trunk has ended
 
@@ -128,6 +129,13 @@ func (t *Trunk) KeepAlive() {
 	}
 }
 
+// Arrived returns how many frames have arrived so far.
+func (t *Trunk) Arrived() uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.arrived
+}
+
 // Abort ends the trunk and all of its streams. It drops the frames that are not sent yet, and has closed the sockets when it returns.
 func (t *Trunk) Abort() { t.fail(net.ErrClosed) }
 
@@ -166,6 +174,7 @@ func (t *Trunk) deliver(from *lane, h header, data []byte) (opened *Stream, err 
 		t.awaitBacklogLocked(t.bulk)
 	}
 	from.frames++
+	t.arrived++
 	if from == t.main {
 		t.peerOffer = h.flags
 	}
