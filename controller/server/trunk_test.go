@@ -32,7 +32,7 @@ func dialTrunk(t *testing.T, srv *Server) (open func() *mux.Stream) {
 		return mux.Conn{Conn: socket, Socket: socket}
 	}
 	windows := &budget.New(0).Replies
-	windows.SetLimit(512 << 10) // so that a stream soon stalls
+	windows.SetLimit(0) // a wide window would take a whole response
 	first, err := mux.Dial(t.Context(), lane(), windows)
 	if err != nil {
 		t.Fatal(err)
