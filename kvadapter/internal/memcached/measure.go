@@ -15,9 +15,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/attunekv/attune/internal/servers/stat"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
-	"github.com/attunekv/attune/internal/servers/stat"
 )
 
 // memcachedGauge holds the measurements of one server.

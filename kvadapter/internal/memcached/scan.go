@@ -19,9 +19,9 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/servers/crawler"
+	"github.com/attunekv/attune/internal/servers/stat"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
-	"github.com/attunekv/attune/internal/servers/stat"
 )
 
 const (
