@@ -160,7 +160,11 @@ func TestSimPastOfItsPeersDelaysNoLeaderWhoseWritesFail(t *testing.T) {
 			slow.disk.delay.Store(int64(delay))
 			var adding sync.WaitGroup
 			adding.Go(func() { w.addFor(20*time.Second, w.machines...) })
-			time.Sleep(6500 * time.Millisecond) // three writes, 2 s for peers to report their disks, and a transfer
+			limit := 4700 * ms // three writes, a transfer, and the write in which it learns of that
+			if delay < 700*ms {
+				limit = 6500 * ms // only failed writes show that it is too slow, and peers get 2 s to report their disks
+			}
+			time.Sleep(limit)
 			if shardsLedBy(slow) > 0 {
 				w.t.Errorf("in turn %d, %v still leads", turn, slow)
 			}

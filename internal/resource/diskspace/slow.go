@@ -88,9 +88,10 @@ func (w *Watch) TypicalWrite() time.Duration {
 	return recent[typicalOf/2]
 }
 
-// TooSlow reports whether a typical write exceeds SlowAfter by a third. Unlike Slow, it ends with the first few fast writes.
+// TooSlow reports whether the disk is slow, and a typical write exceeds SlowAfter by a third. Unlike Slow, it ends with the first
+// few fast writes.
 func (w *Watch) TooSlow() bool {
-	return w != nil && w.SlowAfter != nil && w.TypicalWrite() > w.SlowAfter()*4/3
+	return w.Slow() != nil && w.TypicalWrite() > w.SlowAfter()*4/3
 }
 
 // probeSpeed measures a slow disk to which nothing is written, so that its recovery is noticed. probe keeps changing the
