@@ -11,6 +11,8 @@ const (
 	// deviations is by how many standard deviations a Sample must differ from that of a complete list. For independent
 	// ranks, the chance of that is below 1 in 10^10.
 	deviations = 6.5
+	// dalliDeviations replaces that for Dalli. Its CRC can put similar keys into a few clusters, which has caused up to 9.
+	dalliDeviations = 2 * deviations
 	// leastShare is the smallest share of lacking keys that counts, as no hash function is perfectly uniform.
 	leastShare = 0.01
 )
@@ -28,6 +30,7 @@ var unevenFunctions = []string{"crc", "fnv1_32", "fnv1a_32", "fnv1_64", "fnv1a_6
 // The zero value ignores all keys.
 type Sample struct {
 	hashing *Hashing
+	limit   float64          // in standard deviations
 	ranks   map[float64]bool // keys with the same hash, as with a hash tag, count once
 	sum     float64          // of -ln(rank)
 }
@@ -39,7 +42,11 @@ func (h *Hashing) NewSample() Sample {
 	if h.build().rank == nil || slices.Contains(unevenFunctions, cmp.Or(chosen, a.function)) {
 		return Sample{}
 	}
-	return Sample{hashing: h, ranks: make(map[float64]bool)}
+	limit := deviations
+	if a.name == "dalli" {
+		limit = dalliDeviations
+	}
+	return Sample{hashing: h, limit: limit, ranks: make(map[float64]bool)}
 }
 
 // CanTell reports whether the hash lets keys show that a server is missing.
@@ -58,10 +65,10 @@ func (s *Sample) Add(key []byte) {
 }
 
 // LacksServer reports whether the keys were distributed over more servers than the list has. If one of n equal servers is
-// missing, that takes about 100·n² keys on the others.
+// missing, that takes about 100·n² keys on the others, or four times as many with Dalli.
 func (s *Sample) LacksServer() bool {
 	keys := float64(len(s.ranks))
-	return keys > 0 && 1-s.sum/keys > max(deviations/math.Sqrt(keys), leastShare)
+	return keys > 0 && 1-s.sum/keys > max(s.limit/math.Sqrt(keys), leastShare)
 }
 
 // sectionsOf returns the lengths of each server's sections of a ring, whose points are sorted.

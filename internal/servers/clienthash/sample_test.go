@@ -4,6 +4,7 @@ import (
 	"crypto/md5"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -54,6 +55,9 @@ func TestSampleShowsAMissingServer(t *testing.T) {
 	for _, hash := range tellingHashes {
 		for _, n := range []int{2, 3, 8} {
 			keys := 150 * n * n * n / (n - 1)
+			if hash == "dalli" {
+				keys *= 4
+			}
 			if sample := sampleOf(hash, numberedServers(0, n), n-1, keys, keyShapes["users"]); !sample.LacksServer() {
 				t.Errorf("%s: %d keys do not show that one of %d servers is missing", hash, len(sample.ranks), n)
 			}
@@ -90,5 +94,13 @@ func TestSampleOfOneServerBlamesNoList(t *testing.T) {
 		if sample.LacksServer() {
 			t.Errorf("the keys of server %d blame a complete list", only)
 		}
+	}
+}
+
+// The CRCs of these keys lie in a few clusters.
+func TestSampleOfDalliBlamesNoListForSimilarKeys(t *testing.T) {
+	key := func(n int) []byte { return fmt.Appendf(nil, "views/%04x%s", n, strings.Repeat("x", 101)) }
+	if sample := sampleOf("dalli", numberedServers(165, 2), 2, 8000, key); sample.LacksServer() {
+		t.Error("a complete list is blamed")
 	}
 }
