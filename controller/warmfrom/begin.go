@@ -66,7 +66,7 @@ func (o *Fleet) choosePhase(ctx context.Context) (phase, error) {
 		return fetching, nil
 	case o.hidden > fewItems:
 		return 0, errInUse
-	case starts && !o.hasPassed() && o.areSilent(ctx):
+	case starts && !o.hasPassed() && o.areStopped(ctx):
 		return waiting, nil
 	}
 	return passing, nil

@@ -15,21 +15,23 @@ import (
 	"github.com/attunekv/attune/internal/servers/oldfleet"
 )
 
-// A cluster that starts empty, and reaches none of the old servers, cannot tell why. It may have lost the record of its
+// A cluster that starts empty, and finds all old servers stopped, cannot tell why. It may have lost the record of its
 // takeover, and the servers are stopped for good. Or the move lies ahead, and they are mistyped, or down for a moment. So it
 // neither passes commands nor gives the servers up: it waits, and serves as if it had no warm-from.
+//
+// A server that is only out of reach is no reason to wait. It may return with its items, and so undo the writes of the wait.
 
 const (
 	// passedKey is the key of an item that shows that the cluster has passed commands, and has kept its data since.
 	passedKey = shard.Reserved + "warm-from-passed"
-	// silenceLimit is how long a controller that starts tries to reach an old server.
-	silenceLimit = time.Second
+	// startAllowance is how long a controller that starts gives the old servers to start as well.
+	startAllowance = time.Second
 	// recountAfter is the pause after the cluster was found to hold too many items, as the search for them is expensive.
 	recountAfter = 30 * time.Second
 )
 
 const (
-	waitsForServers = "no server of warm-from has responded at the start, so the cluster serves its own items until one of them holds an item: " +
+	waitsForServers = "no server of warm-from was running at the start, so the cluster serves its own items until one of them holds an item: " +
 		"remove warm-from if the move is over, and otherwise correct it or start the servers"
 	servesSeparately = "the servers of warm-from respond now, but commands are not passed to them, as the cluster is in use: " +
 		"remove warm-from if the move is over, and otherwise flush the items that its clients have stored in the cluster"
@@ -48,14 +50,13 @@ func (o *Fleet) notePassing() {
 // hasPassed reports whether the cluster remembers a first phase.
 func (o *Fleet) hasPassed() bool { return o.root.Has(o.root.Key(passedKey), false) }
 
-// areSilent reports whether no server responds within silenceLimit.
-func (o *Fleet) areSilent(ctx context.Context) bool {
-	responded := func(r oldfleet.Request) bool { return r.Err == nil || errors.Is(r.Err, oldfleet.ErrRefused) }
-	for began := time.Now(); time.Since(began) < silenceLimit; {
-		if slices.ContainsFunc(o.lookAtAll(), responded) {
+// areStopped reports whether all servers are stopped, and stay so for startAllowance.
+func (o *Fleet) areStopped(ctx context.Context) bool {
+	for began := time.Now(); time.Since(began) < startAllowance; {
+		if slices.ContainsFunc(o.fleet.Servers, (*oldfleet.Server).MayRun) {
 			return false
 		}
-		if !sleep.For(ctx, silenceLimit/10) {
+		if !sleep.For(ctx, startAllowance/10) {
 			break
 		}
 	}

@@ -9,16 +9,22 @@ import (
 	"github.com/attunekv/attune/consistency"
 )
 
-const waitWarning = "no server of warm-from has responded"
+const waitWarning = "no server of warm-from was running"
 
-// restartEmpty ends all controllers, and starts them without their data.
+// restartEmpty is startEmpty for a cluster that then executes commands.
 func (m move) restartEmpty() {
+	m.startEmpty()
+	m.awaitHealthy()
+}
+
+// startEmpty ends all controllers, and starts them without their data.
+func (m move) startEmpty() {
 	m.kill(m.machines...)
 	for _, each := range m.machines {
 		m.wipe(each)
 	}
 	m.start(m.machines...)
-	m.awaitHealthy()
+	m.await("all are ready", m.allReady)
 }
 
 // wantPassed requires that each controller passes commands to the old server.
@@ -146,5 +152,24 @@ func TestSimOldServersThatReturnHideNoCacheThatIsInUse(t *testing.T) {
 		time.Sleep(35 * time.Second)
 		m.wantPassed()
 		m.want(m.at(2), "get k\r\n", "old")
+	})
+}
+
+// A server that cannot be reached may still have its items, which would undo the writes of a wait.
+func TestSimEmptyStartOutOfReachOfTheOldServersUndoesNoWrite(t *testing.T) {
+	movingAt(t, []int{clientPort}, moveLevels, func(m move) {
+		m.begin()
+		m.old.Set("session", "logged-in")
+		for _, each := range m.machines {
+			m.net.Cut(each.ip, netip.MustParseAddrPort(m.old.String()).Addr())
+		}
+		m.startEmpty()
+		m.want(m.at(1), "delete session\r\n", "old server")
+		m.requireWarned("remove warm-from if the move is over", "n1", "n2", "n3")
+
+		m.net.Heal()
+		time.Sleep(6 * time.Second)
+		m.wantPassed()
+		m.want(m.at(2), "get session\r\n", "logged-in")
 	})
 }

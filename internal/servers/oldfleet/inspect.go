@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
+	"net"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/attunekv/attune/internal/resource/sleep"
@@ -205,6 +208,20 @@ func subtractOwn(clients []string, accepted int64, before, after []Connections) 
 	found := Strangers{Connected: max(int64(len(clients))-open-dials, 0), Arrived: max(accepted-dials, 0)}
 	found.Addrs = slices.DeleteFunc(clients, func(addr string) bool { return known[addr] })
 	return found
+}
+
+// MayRun reports false if s is known to be stopped, and so to hold no items: nothing listens at its address, or its name or its
+// socket does not exist.
+func (s *Server) MayRun() bool {
+	c, err := s.connect()
+	if err == nil {
+		c.Close()
+		return true
+	}
+	if failure, ok := errors.AsType[*net.DNSError](err); ok {
+		return !failure.IsNotFound
+	}
+	return !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, fs.ErrNotExist)
 }
 
 // HoldsItems reports whether s responds, and holds an item.

@@ -3,13 +3,16 @@ package oldfleet
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -189,4 +192,25 @@ func FuzzReply(f *testing.F) {
 			t.Errorf("%q: found without a value", reply)
 		}
 	})
+}
+
+func TestOnlyAServerThatIsKnownToBeStoppedCannotRun(t *testing.T) {
+	for failure, want := range map[error]bool{
+		syscall.ECONNREFUSED:             false,
+		syscall.ENOENT:                   false,
+		&net.DNSError{IsNotFound: true}:  false,
+		&net.DNSError{IsTemporary: true}: true,
+		syscall.EHOSTUNREACH:             true,
+		syscall.ENETUNREACH:              true,
+		context.DeadlineExceeded:         true,
+	} {
+		s := newServer("old:11211", time.Second)
+		s.dial = func(context.Context, string, string) (net.Conn, error) {
+			return nil, &net.OpError{Op: "dial", Err: failure}
+		}
+		if got := s.MayRun(); got != want {
+			t.Errorf("after %#v, MayRun is %v", failure, got)
+		}
+		s.close()
+	}
 }
