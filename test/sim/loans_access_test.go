@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/transport/loan"
@@ -214,5 +217,33 @@ func TestSimReaderCannotDelayWritesAgainAndAgain(t *testing.T) {
 			w.t.Errorf("writes have waited for %v", waits)
 		}
 		honest.warm(writer, "get k\r\n", hit("k", "old"))
+	})
+}
+
+// The gets are too rare for a series of denials.
+func TestSimProxySaysThatItHasConfirmedTooLate(t *testing.T) {
+	users := newAuthFile(t, "app:secret\nreader:secret read-only\n")
+	simulate(t, lending(t, advisedLease, shape{controllers: 3, tune: users.use}), func(w *world) {
+		users.requireLogins(w)
+		core, logs := observer.New(zap.WarnLevel)
+		writer := w.startCachingProxy(asUser("app", "secret")).connect()
+		p := w.startCachingProxy(func(o *proxy.Options) {
+			asUser("reader", "secret")(o)
+			o.Log = zap.New(core)
+		})
+		c := p.connect()
+		w.must(writer.ask(setOf("k", "old")+setOf("other", "old"), "STORED\r\nSTORED\r\n"))
+		p.warm(c, "get k\r\n", hit("k", "old"))
+		p.warm(c, "get other\r\n", hit("other", "old"))
+		w.freeze(p.machine)
+		w.must(writer.ask(setOf("other", "new"), "STORED\r\n"))
+		p.mend()
+		for range 5 {
+			time.Sleep(time.Second)
+			w.must(c.ask("get k\r\n", hit("k", "old")))
+		}
+		if lines := logs.All(); len(lines) != 1 || !strings.Contains(fmt.Sprint(lines[0].ContextMap()), "too late") {
+			w.t.Errorf("the proxy has logged %v", lines)
+		}
 	})
 }

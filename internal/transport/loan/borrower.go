@@ -15,10 +15,13 @@ const (
 	// Any further time adds penalty times as much to the proxy's arrears, which shrink as time passes. With more than one sublease can
 	// cause, it gets no further one. So it may hang for one sublease, and after that for 0.2 % of the time.
 	penalty = 500
-	// A user who may only read must not be able to harm writers. So its arrears grow by readerPenalty, and it gets no sublease until
-	// they are gone: that takes 30 s for each millisecond.
-	readerPenalty = 30_000
+	// A user who may only read must not be able to harm writers, but its machine may be busy. So its penalty is multiplied by the
+	// milliseconds of the delay, up to mostForReaders.
+	mostForReaders = 60
 )
+
+// tooLate is the Reason that a proxy gets while its arrears prevent a sublease.
+const tooLate = "a proxy with this user and address has confirmed recalls too late"
 
 // Counts has what the ledgers of a controller have done.
 type Counts struct {
@@ -125,23 +128,22 @@ func (b *Borrower) Confirmed(count uint32) {
 	b.awaited = slices.Delete(b.awaited, 0, len(confirmed))
 }
 
-// deservesSublease reports whether the proxy has confirmed its recalls promptly enough.
-func (b *Borrower) deservesSublease(now time.Duration) bool {
+// standing reports whether the proxy is late with a recall now, and whether its arrears are too large for a sublease.
+func (b *Borrower) standing(now time.Duration) (hangs, isInArrears bool) {
 	c := b.conduct
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.chargeLocked(now)
-	hangs := len(b.awaited) > 0 && now-b.awaited[0].recall.began > promptly
-	_, tolerated := c.termsLocked()
-	return !hangs && c.clearedAt-now <= tolerated
+	hangs = len(b.awaited) > 0 && now-b.awaited[0].recall.began > promptly
+	return hangs, c.clearedAt-now > penalty*c.longest
 }
 
-// termsLocked returns the factor by which delays add to the arrears, and the most arrears with which a proxy gets a sublease.
-func (c *conduct) termsLocked() (factor, tolerated time.Duration) {
+// factor returns the multiple of a delay that is added to the arrears.
+func (c *conduct) factor(delay time.Duration) time.Duration {
 	if c.isReadOnly {
-		return readerPenalty, c.longest // see noteSublease
+		return penalty * min(max(delay/time.Millisecond, 1), mostForReaders)
 	}
-	return penalty, penalty * c.longest
+	return penalty
 }
 
 // chargeLocked adds the notices that have ended to the arrears.
@@ -152,8 +154,8 @@ func (c *conduct) chargeLocked(now time.Duration) {
 		if n.ends > due {
 			c.of.Late.Add(1)
 			late := max(n.ends-max(due, c.chargedUntil), 0)
-			factor, _ := c.termsLocked()
-			c.clearedAt, c.chargedUntil = max(c.clearedAt, n.ends)+factor*late, max(c.chargedUntil, n.ends)
+			c.clearedAt = max(c.clearedAt, n.ends) + c.factor(n.ends-due)*late
+			c.chargedUntil = max(c.chargedUntil, n.ends)
 		}
 		c.notices[0] = nil
 	}

@@ -186,7 +186,11 @@ func (l *Ledger) Renew(to *Borrower, renew *Message, left time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a, now := l.accounts[to], l.clock()
-	if a == nil || left <= 0 || !to.deservesSublease(now) {
+	hangs, isInArrears := to.standing(now)
+	if isInArrears {
+		to.Queue(&Message{Kind: Refusal, Reason: tooLate})
+	}
+	if a == nil || left <= 0 || hangs || isInArrears {
 		to.Deny(renew)
 		return
 	}

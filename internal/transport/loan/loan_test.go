@@ -195,12 +195,25 @@ func TestReaderThatHasHungOnceGetsNoSubleaseForLong(t *testing.T) {
 	b.Confirmed(1)
 	d.expect("it may take its time", d.sublets(b))
 	d.Recall(hashOf(2))
-	for d.now += time.Second; d.now < 50*time.Minute; d.now += time.Minute {
+	for d.now += time.Second; d.now < 49*time.Minute; d.now += time.Minute {
 		b = connect()
 		d.expect("a new pipe gets no sublease", d.lends(b, offerOf(3)) && !d.sublets(b))
 	}
 	d.now += time.Second
 	d.expect("it gets one in the end", d.sublets(b))
+}
+
+func TestReaderThatIsALittleLateEachMinuteKeepsItsSubleases(t *testing.T) {
+	d := newDesk(t)
+	b := &Borrower{Pipe: newPipe(t.Context(), maxFields), conduct: d.borrowers.join(Identity{User: "reader", IsReadOnly: true})}
+	for key := range uint64(60) {
+		d.expect("it gets a sublease", d.lends(b, offerOf(key)) && d.sublets(b))
+		d.Recall(hashOf(key))
+		d.now += promptly + 10*time.Millisecond
+		b.Confirmed(1)
+		d.expect("it gets the next one", d.sublets(b))
+		d.now += time.Minute
+	}
 }
 
 func TestProxyThatHasHungOnceGetsSubleasesAgain(t *testing.T) {

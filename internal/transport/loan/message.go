@@ -25,7 +25,7 @@ const (
 	Hello     // the first message, with the name of the Controller
 	Copy      // answers Want: the Item of Shard may be kept for Lasts from Asked on
 	Elsewhere // answers Want: another controller leads the key's shard. Controller names it, if it is known
-	Refusal   // answers Want: no controller lends such keys, for a Reason
+	Refusal   // answers Want if no controller lends such keys, or precedes a Grant of no time. Reason
 	Grant     // answers Renew: the copies from Shard may be used for Lasts from Asked on
 	Drop      // the copy with an ID is void. Awaited
 	DropAll   // all copies from Shard are void. Awaited
