@@ -47,7 +47,8 @@ func (s *session) openAtOnce(a *attempt) *link {
 	isFirst := !s.route.served && a.Turn == retry.First
 	isRepeatable := a.Kind == retry.Reads || a.Numbers.Once == protocol.OnceAll
 	// A client awaits the result of its own login. Where logins are optional, one is not sure to precede the commands behind it.
-	loginCanWait := s.login.user == "" && a.At.announcedLogins() == protocol.RequiredLogins
+	// And a controller may delay a login for seconds, after which it would execute a write that its client has given up.
+	loginCanWait := a.Kind == retry.Reads && s.login.user == "" && a.At.announcedLogins() == protocol.RequiredLogins
 	trunk := a.At.trunkForLinks()
 	if !isFirst || !isRepeatable || trunk == nil || !a.At.responds() {
 		return nil

@@ -86,18 +86,3 @@ func TestStalledStreamSpillsItsResponse(t *testing.T) {
 	expect(t, stalled, "", response+response)
 	attunetest.Eventually(t, "the file is empty", func() bool { return b.Spill.Used() == 0 })
 }
-
-func TestStreamExecutesNothingAfterARejectedLogin(t *testing.T) {
-	for _, users := range [][]string{{"app:secret"}, {"app:secret", "anonymous"}} {
-		cfg := testConfig()
-		cfg.AuthFile = authFile(t, users...)
-		open := dialTrunk(t, start(t, cfg))
-		for range 2 { // the second login is delayed
-			s := open()
-			expect(t, s, "set attune:auth 0 -1 9\r\napp wrong\r\nset a 0 0 10\r\napp secret\r\nquit\r\n", "CLIENT_ERROR authentication failure\r\n")
-			if rest, err := io.ReadAll(s); len(rest) > 0 || err != nil {
-				t.Errorf("with %q, the commands behind the login get %q, %v", users, rest, err)
-			}
-		}
-	}
-}

@@ -108,3 +108,26 @@ func TestSimLastingFailureIsCheapThroughTheProxy(t *testing.T) {
 		w.start(w.machines...)
 	})
 }
+
+// After a wrong password from the proxy's machine, the controllers delay its next logins for a second.
+func TestSimWriteThatWasGivenUpDoesNotWaitBehindALogin(t *testing.T) {
+	users := newAuthFile(t, "app:secret\n")
+	simulate(t, shape{controllers: 3, level: linearizable, tune: users.use}, func(w *world) {
+		users.requireLogins(w)
+		p, other := w.startCachingProxy(asUser("app", "secret")), w.startCachingProxy(asUser("app", "secret")).connect()
+		time.Sleep(time.Second)
+		for _, m := range w.machines {
+			conn, err := p.process.host.Dial(w.t.Context(), m.addr(clientPort))
+			w.must(err)
+			w.must((&pipeline{conn, bufio.NewReader(conn)}).ask(logInAs("app", "former"), "CLIENT_ERROR authentication failure\r\n"))
+			conn.Close()
+		}
+		impatient := p.connect()
+		fmt.Fprint(impatient, setOf("k", "old"))
+		time.Sleep(200 * time.Millisecond)
+		impatient.Close()
+		w.must(other.ask(setOf("k", "new"), "STORED\r\n"))
+		time.Sleep(5 * time.Second)
+		w.must(other.ask("get k\r\n", hit("k", "new")))
+	})
+}
