@@ -70,6 +70,31 @@ func TestStreamsHaveTheirOwnLoginsAndCountAsConnections(t *testing.T) {
 	}
 }
 
+// A trunk stays open for a second after its last stream, and no connection is counted meanwhile.
+func TestTrunksWithoutStreamsAreLimited(t *testing.T) {
+	cfg := testConfig()
+	cfg.MaxConns = 2
+	srv, began, accepted := start(t, cfg), time.Now(), 0
+	for range 10 {
+		socket := mux.NewSocket(dial(t, srv))
+		expect(t, socket, protocol.TrunkCommand, protocol.TrunkResponse)
+		first, err := mux.Dial(t.Context(), mux.Conn{Conn: socket, Socket: socket}, &budget.New(0).Replies)
+		if err != nil {
+			continue
+		}
+		accepted++
+		t.Cleanup(first.Trunk().Wait)
+		t.Cleanup(first.Trunk().Abort)
+		_, _ = first.Trunk().Open() // it keeps this side open, and the server never learns of it
+		expect(t, first, "mn\r\n", "MN\r\n")
+		first.Close()
+		attunetest.Eventually(t, "the stream has ended", func() bool { return srv.counts.open.Load() == 0 })
+	}
+	if took := time.Since(began); accepted > cfg.MaxConns*(1+int(took.Seconds())) {
+		t.Errorf("%d trunks were accepted in %v", accepted, took)
+	}
+}
+
 func TestStalledStreamSpillsItsResponse(t *testing.T) {
 	srv := start(t, testConfig())
 	open, value := dialTrunk(t, srv), strings.Repeat("0123456789abc", 70_000)

@@ -328,6 +328,7 @@ func TestInputOutlastsTheEnd(t *testing.T) {
 func TestTrunkEndsWithItsLastStream(t *testing.T) {
 	play(t, echo, func(p *pair) {
 		s, began := p.open(), time.Now()
+		p.exchange(s, 1, 1)
 		p.first.Close()
 		p.exchange(s, 1<<20, 1<<20)
 		s.Close()
@@ -336,6 +337,27 @@ func TestTrunkEndsWithItsLastStream(t *testing.T) {
 		if took := time.Since(began); took > 0 {
 			p.t.Errorf("that takes %v", took)
 		}
+	})
+}
+
+// Only streams count as connections, so a trunk whose streams are refused would cost its peer nothing.
+func TestShortStreamsDoNotKeepATrunkThatHasHadNone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		trunk, first := newTrunk(connOf(far), key{}, &account{}, func(s *Stream) { s.Close() })
+		trunk.main.start()
+		go io.Copy(io.Discard, near)
+		first.Close()
+		var err error
+		for id := range uint32(10) {
+			time.Sleep(lastWait / 3)
+			_, err = near.Write(frame(header{stream: 1 + id, flags: opens}))
+		}
+		if err == nil {
+			t.Error("the trunk is still open")
+		}
+		near.Close()
+		trunk.Wait()
 	})
 }
 

@@ -113,7 +113,7 @@ func (t *Trunk) removeLocked(s *Stream) {
 	}
 }
 
-// endAtLocked sets the time at which the lanes fail. The zero time means never.
+// endAtLocked sets the time at which the lanes fail.
 func (t *Trunk) endAtLocked(end time.Time) {
 	for _, l := range t.lanesLocked() {
 		l.conn.SetDeadline(end)
@@ -184,10 +184,10 @@ func (t *Trunk) deliver(from *lane, h header, data []byte) (opened *Stream, err 
 		return nil, t.err
 	case h.has(opens) && (s != nil || t.hasDialed()):
 		return nil, errFrame
+	case h.has(opens) && len(t.streams) == 0: // the trunk is about to end, and no stream may put that off
+		t.main.addHeaderLocked(header{stream: h.stream, flags: ends})
+		return nil, nil
 	case h.has(opens):
-		if len(t.streams) == 0 {
-			t.endAtLocked(time.Time{})
-		}
 		s = t.addLocked(h.stream)
 		s.isKnown, opened = true, s
 	case s == nil: // this side has closed it
