@@ -136,11 +136,14 @@ func (f *fake) converse(conn net.Conn) (becomesTrunk bool) {
 		f.accepted++
 		refusal, distance = f.refusal, f.distance
 	})
+	lines := bufio.NewReader(conn)
 	if refusal != "" {
+		// A request that came after the end would reset the connection, and the simulated network then discards the refusal.
+		_, _ = lines.Peek(1)
 		_, _ = io.WriteString(conn, refusal) // the connection ends in any case
 		return false
 	}
-	for lines := bufio.NewReader(conn); ; {
+	for {
 		line, err := lines.ReadString('\n')
 		if err != nil {
 			return false
