@@ -48,6 +48,30 @@ func TestTrunkCarriesValuesOfAllSizes(t *testing.T) {
 	})
 }
 
+func TestLargeValueTakesFewRoundTripsBesideStalledClients(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		addr := StartProxy(t, attuneproxy.Options{}, start(t, testConfig(t)).Addrs()[0])
+		c, large := dialAddr(t, addr), pattern(1_000_000, 1)
+		c.set("large", large)
+		c.set("medium", pattern(50_000, 2))
+		for range 70 {
+			dialAddr(t, addr).send(strings.Repeat("get medium\r\n", 200))
+			time.Sleep(100 * time.Millisecond)
+		}
+		simnet.Of(t).SetDistance(func(_, _ netip.Addr) time.Duration { return time.Millisecond })
+		get := func(key string) ([]byte, time.Duration) {
+			began := time.Now()
+			return c.get(key), time.Since(began)
+		}
+		_, roundTrip := get("absent")
+		got, took := get("large")
+		if !bytes.Equal(got, large) || took > 10*roundTrip {
+			t.Errorf("%d bytes take %v, and a miss %v", len(got), took, roundTrip)
+		}
+	})
+}
+
 func TestTrunkAdmitsNoClientOnceItsCAIsReplaced(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {

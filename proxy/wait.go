@@ -53,6 +53,8 @@ func (l *link) next(relay protocol.Relay) (part, error) {
 			return part{bytes: l.in.take(len(input)), unread: size - len(input), more: more}, nil
 		case size == 0 && len(input) >= ownBuffer && !l.in.reserve(2*len(input)): // a long statistic
 			return part{}, protocol.ErrResponse
+		case size > 0 && l.stream != nil:
+			l.stream.Expect(size - len(input))
 		}
 		if err := l.in.fill(l); err != nil {
 			return part{}, err

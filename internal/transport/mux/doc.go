@@ -22,4 +22,5 @@
 // A stream may have a window of bytes outstanding. The other side gives credit for those that it has read. So the lanes are always
 // read, and a stream whose reader stalls delays no other. Unread input beyond the small window counts against a [Memory]. The other
 // side is told to keep all streams to the medium window once half of that is used, and to the small one while all is.
+// A reader that has its own memory for a large message can ask for all of it: see [Stream.Expect].
 package mux

@@ -23,6 +23,7 @@ const (
 	ends                          // it is the last one, and its sender reads no further
 	lacksMemory                   // its sender offers small windows; this counts only on the main lane
 	hasMemory                     // it offers wide ones; likewise
+	expects                       // its credit is none, but the position up to which its sender will read: see Stream.Expect
 )
 
 // offerOf returns the flag for the windows that memory allows, or none for medium ones.

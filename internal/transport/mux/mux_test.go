@@ -212,6 +212,24 @@ func TestWindowsShrinkAsTheMemoryFills(t *testing.T) {
 	}
 }
 
+func TestExpectedBytesExceedASmallWindow(t *testing.T) {
+	for size, want := range map[int]int{100: smallWindow, 100_000: 100_000 + smallWindow, 2 * wideWindow: wideWindow} {
+		play(t, func(s *Stream) {
+			_, _ = s.Read(make([]byte, 1))
+			s.Expect(size)
+			time.Sleep(time.Hour)
+		}, func(p *pair) {
+			p.far.Add(2 * p.far.limit)
+			defer p.far.Add(-2 * p.far.limit)
+			p.exchange(p.first, 1, 1)
+			n, _ := p.open().WriteUnlessStalled([][]byte{make([]byte, 3*wideWindow)}, time.Second)
+			if n != want && n != want+1 { // one byte was read
+				p.t.Errorf("if %d bytes are expected, a stream sends %d ahead, want %d", size, n, want)
+			}
+		})
+	}
+}
+
 func TestOnlyAReaderThatDoesNotReadStallsAWrite(t *testing.T) {
 	for _, reads := range []bool{false, true} {
 		play(t, func(s *Stream) {
@@ -443,6 +461,7 @@ func FuzzFrames(f *testing.F) {
 	f.Add(append(opening, frame(header{stream: 1, credit: 10, size: 3, flags: ends | lacksMemory})...), uint8(1))
 	f.Add(append(frame(header{size: 5000}), opening...), uint8(60))
 	f.Add(frame(header{flags: ends}), uint8(2))
+	f.Add(append(opening, frame(header{stream: 1, credit: 1 << 31, size: 3, flags: expects})...), uint8(1))
 	f.Fuzz(func(t *testing.T, input []byte, repeats uint8) {
 		synctest.Test(t, func(t *testing.T) { receiveAll(t, bytes.Repeat(input, int(repeats)), echo) })
 	})

@@ -40,6 +40,11 @@ type Stream struct {
 	owed        int   // how many bytes were read since credit was last given
 	err         error // why no further input arrives, and no output is taken
 
+	// These are positions in the output and in the input. They wrap around.
+	sent, read uint32
+	expected   uint32 // up to where this side has last said that it will read
+	awaited    int    // how many further bytes the other side has said that it will read
+
 	reading, writing deadline
 	stalling         deadline // for the present wait of WriteUnlessStalled
 }
@@ -64,8 +69,23 @@ func (s *Stream) Read(b []byte) (int, error) {
 	n := s.in.take(b)
 	s.chargeLocked(before)
 	s.owed += n
+	s.read += uint32(n)
 	s.creditLocked(mediumWindow / 2)
 	return n, nil
+}
+
+// Expect lets the other side send the next n bytes even if memory is short, so that the streams which hold it do not slow this one.
+// The caller must have its own memory for them, and must read them or close the stream without waiting for anything else.
+func (s *Stream) Expect(n int) {
+	t := s.trunk
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	until := s.read + uint32(n) + smallWindow // or the end of a response would wait for credit
+	fitsWindow := min(s.owed+n, wideWindow) <= t.offer.window()
+	if !fitsWindow && until != s.expected && s.err == nil {
+		s.expected = until
+		t.main.addHeaderLocked(header{stream: s.id, credit: until, flags: expects})
+	}
 }
 
 // creditLocked gives the credit that is owed, if that is at least so many bytes. Less waits for the next frame of the stream.
@@ -106,6 +126,8 @@ func (s *Stream) WriteUnlessStalled(segments [][]byte, patience time.Duration) (
 		s.beginFrameLocked(s.lane, n, 0)
 		segments = s.lane.addDataLocked(segments, n)
 		s.outstanding += n
+		s.sent += uint32(n)
+		s.awaited = max(s.awaited-n, 0)
 		wrote += n
 	}
 	return wrote, nil
@@ -158,7 +180,7 @@ func (s *Stream) windowLocked() int {
 	if s.lane == t.main && t.bulk != nil {
 		return smallWindow
 	}
-	return t.peerOffer.window()
+	return min(max(t.peerOffer.window(), s.outstanding+s.awaited), wideWindow)
 }
 
 // beginFrameLocked queues the header of a frame with size bytes of data. The frame also gives the credit that is owed.
@@ -172,6 +194,10 @@ func (s *Stream) beginFrameLocked(l *lane, size int, f flags) {
 
 // receiveLocked takes a frame of the stream.
 func (s *Stream) receiveLocked(h header, data []byte) error {
+	if h.has(expects) {
+		s.awaited = min(max(int(int32(h.credit-s.sent)), 0), 1<<30)
+		h.credit = 0
+	}
 	if h.credit > uint32(s.outstanding) || s.in.size+s.owed+len(data) > wideWindow {
 		return errFrame
 	}
