@@ -11,7 +11,7 @@ const (
 	// deviations is by how many standard deviations a Sample must differ from that of a complete list. For independent
 	// ranks, the chance of that is below 1 in 10^10.
 	deviations = 6.5
-	// dalliDeviations replaces that for Dalli. Its CRC can put similar keys into a few clusters, which has caused up to 9.
+	// dalliDeviations replaces that for Dalli. Its CRC can put similar keys into a few clusters, which in rare cases exceeds even this.
 	dalliDeviations = 2 * deviations
 	// leastShare is the smallest share of lacking keys that counts, as no hash function is perfectly uniform.
 	leastShare = 0.01
