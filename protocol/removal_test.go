@@ -27,6 +27,22 @@ func TestValueAgeIsToldOnlyOnRequest(t *testing.T) {
 	}
 }
 
+func TestMissTellsOfEvictionOnlyOnRequest(t *testing.T) {
+	for request, asks := range map[string]bool{"me k Lage": true, "me k": false} {
+		for _, lasting := range []bool{false, true} {
+			var r Request
+			if _, err := new(Parser).Next([]byte(request+crlf), &r); err != nil {
+				t.Fatal(err)
+			}
+			r.Lasting = lasting
+			line, _ := r.AppendHead(nil, &attune.Result{Status: attune.Miss}, 0)
+			if got, known := ParseLasting(line); known != asks || (known && got != lasting) {
+				t.Errorf("%s gets %q, which is parsed as %v, %v", request, line, got, known)
+			}
+		}
+	}
+}
+
 func keysOf(request []byte) (keys []string) {
 	for op := range OpsOf(request) {
 		keys = append(keys, string(op.Key.Text))

@@ -25,14 +25,14 @@ type debt struct {
 // terms are what is stored for the key of a debt.
 type terms struct {
 	cutoffs
-	// lacksLasting is set once a read has shown that the key has no value with eviction=none.
-	lacksLasting bool
+	// isEvictable is set once a controller has said that the keyspace of the key evicts.
+	isEvictable bool
 }
 
 func (d debt) size() int64 { return int64(len(d.key)) + debtBytes }
 
 // mayLeaveValue reports whether the old value may stay for good, as its keyspace may have eviction=none.
-func (d debt) mayLeaveValue() bool { return d.lastingBefore.IsZero() && !d.lacksLasting }
+func (d debt) mayLeaveValue() bool { return d.lastingBefore.IsZero() && !d.isEvictable }
 
 // cutoffs are the times before which a value must have been written to be removed.
 type cutoffs struct {
@@ -79,7 +79,7 @@ func (all *debts) add(as login, d debt) bool {
 		all.byLogin[as] = make(map[string]terms)
 	}
 	d.cutoffs = cutoffs{later(earlier.before, d.before), later(earlier.lastingBefore, d.lastingBefore)}
-	d.lacksLasting = earlier.lacksLasting
+	d.isEvictable = earlier.isEvictable
 	all.byLogin[as][d.key] = d.terms
 	select {
 	case all.added <- struct{}{}:
@@ -88,14 +88,14 @@ func (all *debts) add(as login, d debt) bool {
 	return true
 }
 
-// noteNoLasting sets lacksLasting in the debt for a key, if there still is one.
-func (all *debts) noteNoLasting(as login, key string) {
+// noteEvictable sets isEvictable in the debt for a key, if there still is one.
+func (all *debts) noteEvictable(as login, key string) {
 	as.binary = false
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	owed, known := all.byLogin[as][key]
 	if known {
-		owed.lacksLasting = true
+		owed.isEvictable = true
 		all.byLogin[as][key] = owed
 	}
 }

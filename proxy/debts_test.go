@@ -336,8 +336,8 @@ func TestFailedSetOfACacheKeyHarmsNoOtherKey(t *testing.T) {
 	others := "VALUE j 0 1\r\nv\r\nEND\r\n"
 	for examined, reply := range map[string]string{
 		"ME k cas=7 size=2 age=5000 evict=yes\r\n": others,
-		"EN\r\n":                      others,
-		serverError(failure.NoQuorum): serverError(failure.OldValue),
+		"EN evict=yes\r\n":                         others,
+		serverError(failure.NoQuorum):              serverError(failure.OldValue),
 	} {
 		play(t, nil, func(s *stage) {
 			s.failAll()

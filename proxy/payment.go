@@ -125,7 +125,7 @@ func (p *payment) payBatch(debts []debt) {
 }
 
 // spareLasting ends the debts whose value stays because of eviction=none, and returns the others. It comes first and only reads, as
-// a write may take longer to fail than commands wait.
+// a write may take longer to fail than commands wait. The read may lag, so only its keyspace counts, and not whether it finds a value.
 func (p *payment) spareLasting(debts []debt) (rest []debt) {
 	var unknown []step
 	for _, d := range debts {
@@ -135,12 +135,12 @@ func (p *payment) spareLasting(debts []debt) (rest []debt) {
 	}
 	spared := make(map[string]bool)
 	p.ask("me", unknown, func(s step, response []byte) {
-		switch value, found := protocol.ParseValueAge(response); {
-		case found && value.Lasting:
+		switch lasting, known := protocol.ParseLasting(response); {
+		case known && lasting:
 			spared[s.key] = true
 			p.end(s.debt, &p.port.proxy.counts.needless)
-		case found, statusOf(response) == "EN":
-			p.port.debts.noteNoLasting(p.as, s.key)
+		case known:
+			p.port.debts.noteEvictable(p.as, s.key)
 		}
 	})
 	return slices.DeleteFunc(slices.Clone(debts), func(d debt) bool { return spared[d.key] })

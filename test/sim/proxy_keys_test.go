@@ -114,3 +114,29 @@ func TestSimUnpaidDebtHarmsOnlyItsKey(t *testing.T) {
 		w.start(w.n(3))
 	})
 }
+
+// A payment may go to a controller that lags behind the one from which a session reads.
+func TestSimControllerThatLagsHidesNoLastingValue(t *testing.T) {
+	everyLevel(t, orderedLevels[1:], shape{controllers: 3, durable: true, keyspaces: "lock: eviction=none memory=30%"}, func(w *world) {
+		const both = "VALUE other0 0 3\r\nold\r\nVALUE lock:0 0 3\r\nold\r\nEND\r\n"
+		p := w.pipelineTo(w.startProxies()[0])
+		w.fill(w.n(1), "other", 1, "old")
+		w.partition(w.n(1))
+		time.Sleep(10 * time.Second)
+		w.fill(w.n(2), "lock:", 1, "old")
+		w.must(p.ask("get other0 lock:0\r\n", both))
+		w.breakLink(w.n(2), w.n(3))
+		time.Sleep(time.Minute)
+		for _, m := range w.except(w.n(1)) {
+			m.setFrozen(true) // the proxy moves to n1, and the idle session keeps its link
+		}
+		time.Sleep(3 * time.Second)
+		for _, m := range w.machines {
+			m.setFrozen(false)
+		}
+		time.Sleep(3 * time.Second)
+		w.failAll(p, "set %s 0 0 1\r\nx\r\n", []string{"lock:0"})
+		w.must(p.ask("get other0 lock:0\r\n", both))
+		w.heal()
+	})
+}
