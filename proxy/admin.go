@@ -100,7 +100,7 @@ var (
 	acceptedDesc    = prometheus.NewDesc("attune_proxy_connections_total", "Connections of clients: accepted, or refused because of max-conns.", []string{"result"}, nil)
 	memoryDesc      = prometheus.NewDesc("attune_proxy_buffer_bytes", "Memory for large requests and responses.", nil, nil)
 	maxMemoryDesc   = prometheus.NewDesc("attune_proxy_buffer_limit_bytes", "The setting memory-limit.", nil, nil)
-	windowsDesc     = prometheus.NewDesc("attune_proxy_trunk_buffer_bytes", "Memory for large responses that wait in the trunks for slow clients. Above a quarter of memory-limit, large responses arrive more slowly.", nil, nil)
+	windowsDesc     = prometheus.NewDesc("attune_proxy_trunk_buffer_bytes", "Memory for large responses that wait in the trunks for slow clients. Above an eighth of memory-limit, large responses arrive more slowly.", nil, nil)
 	commandsDesc    = prometheus.NewDesc("attune_proxy_commands_total", "Commands of clients: read, write, or cached_read if the cache had all keys. A text multi-get counts once.", []string{"kind"}, nil)
 	durationDesc    = prometheus.NewDesc("attune_proxy_command_duration_seconds", "Time from reading the last byte of a command to having its reply, with the network and all attempts. Cached reads are left out. Commands that are sent together all count the time of the last.", []string{"kind"}, nil)
 	hitsDesc        = prometheus.NewDesc("attune_proxy_cache_hits_total", "Keys that were read from the cache.", nil, nil)
