@@ -123,6 +123,9 @@ func (x *execution) connect(commands int) event {
 		s.port.proxy.counts.repeated.Add(uint64(commands))
 	}
 	reused, err := s.connect(a)
+	if !reused && time.Since(x.now) > noticeableDelay { // a controller can delay a login for seconds
+		s.delay.note()
+	}
 	switch {
 	case err != nil:
 		return x.unreachable(err)

@@ -110,9 +110,14 @@ func TestSimLastingFailureIsCheapThroughTheProxy(t *testing.T) {
 }
 
 // After a wrong password from the proxy's machine, the controllers delay its next logins for a second.
-func TestSimWriteThatWasGivenUpDoesNotWaitBehindALogin(t *testing.T) {
+func TestSimWriteThatWasGivenUpDoesNotWaitBehindALogin(t *testing.T) { giveUpWriteDuringLogin(t, 3) }
+
+// With one controller, the proxy has no other to try, and so waits for the login.
+func TestSimWriteThatWasGivenUpDoesNotFollowALogin(t *testing.T) { giveUpWriteDuringLogin(t, 1) }
+
+func giveUpWriteDuringLogin(t *testing.T, controllers int) {
 	users := newAuthFile(t, "app:secret\n")
-	simulate(t, shape{controllers: 3, level: linearizable, tune: users.use}, func(w *world) {
+	simulate(t, shape{controllers: controllers, level: linearizable, tune: users.use}, func(w *world) {
 		users.requireLogins(w)
 		p, other := w.startCachingProxy(asUser("app", "secret")), w.startCachingProxy(asUser("app", "secret")).connect()
 		time.Sleep(time.Second)
