@@ -100,15 +100,15 @@ func peerLinks(descriptors int) int { return descriptors / 128 }
 // logFiles returns the descriptors that ConnsThatFit reserves for the data directory.
 func logFiles(descriptors int) int { return descriptors / 16 }
 
-// ConnsBesideShards returns MaxConns, or less if the logs of that many shards need more than their reserve. The
-// settings do not tell how many shards a controller will hold.
-func (c *Config) ConnsBesideShards(descriptors, shards int) int {
+// SocketsBesideShards returns the descriptors that clients may take. They are fewer than MaxConns only if the logs of
+// that many shards need more than their reserve. The settings do not tell how many shards a controller will hold.
+func (c *Config) SocketsBesideShards(descriptors, shards int) int {
 	const perShard = 3 // its lock, its log, and the next file
 	lacking := perShard*shards - logFiles(descriptors)
 	if lacking <= 0 || c.StateDir() == "" {
-		return c.MaxConns
+		return max(c.MaxConns, c.ConnsThatFit(descriptors))
 	}
-	return min(c.MaxConns, max(c.ConnsThatFit(descriptors)-lacking, c.leastConns(descriptors)))
+	return max(c.ConnsThatFit(descriptors)-lacking, c.leastConns(descriptors))
 }
 
 // ConnsThatFit returns the largest MaxConns for the given file descriptor limit. The remaining descriptors are

@@ -14,6 +14,7 @@ import (
 type connLimit struct {
 	srv      *Server
 	conns    int
+	sockets  int            // the descriptors that connections and trunks may take
 	settings *config.Config // those that conns was computed from
 	computed time.Time
 }
@@ -28,7 +29,8 @@ func (l *connLimit) current() int {
 	for range l.srv.gate.Table().Serving() {
 		shards++
 	}
-	conns := settings.ConnsBesideShards(limits.OpenFiles(), shards)
+	l.sockets = settings.SocketsBesideShards(limits.OpenFiles(), shards)
+	conns := min(settings.MaxConns, l.sockets)
 	if conns < settings.MaxConns && conns != l.conns {
 		l.srv.env.Log.Warn("accepting fewer clients than max-conns, as the logs of the shards need the open files; raise their limit with ulimit -n or LimitNOFILE",
 			zap.Int("clients", conns), zap.Int("shards", shards))
@@ -37,4 +39,11 @@ func (l *connLimit) current() int {
 	l.settings = settings
 	l.computed = time.Now()
 	return conns
+}
+
+// forSockets returns the limit for a connection that needs a descriptor. It leaves room for the two sockets of each trunk,
+// which do not count as connections.
+func (l *connLimit) forSockets() int {
+	conns := l.current()
+	return min(conns, l.sockets-2*int(l.srv.counts.trunks.Load()))
 }

@@ -111,3 +111,17 @@ func TestStalledStreamSpillsItsResponse(t *testing.T) {
 	expect(t, stalled, "", response+response)
 	attunetest.Eventually(t, "the file is empty", func() bool { return b.Spill.Used() == 0 })
 }
+
+func TestTrunksLeaveFewerSocketsToConnections(t *testing.T) {
+	cfg := testConfig()
+	cfg.MaxConns = 10
+	limit := connLimit{srv: start(t, cfg)}
+	limit.srv.counts.trunks.Add(3)
+	if n := limit.forSockets(); n != 10 {
+		t.Errorf("with descriptors to spare, %d connections are allowed", n)
+	}
+	limit.sockets, limit.computed = 12, time.Now().Add(time.Hour) // so that it is not computed again
+	if n := limit.forSockets(); n != 6 {
+		t.Errorf("with 12 descriptors and 3 trunks, %d connections are allowed", n)
+	}
+}
