@@ -5,6 +5,8 @@ package proxy
 import (
 	"net"
 	"syscall"
+
+	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
 func peekSocket(socket net.Conn) (input, ended bool) {
@@ -16,8 +18,9 @@ func peekSocket(socket net.Conn) (input, ended bool) {
 	if err != nil {
 		return false, true
 	}
-	n := 0
-	closed := raw.Control(func(fd uintptr) { n, _, err = syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK) })
-	empty := err == syscall.EAGAIN || err == syscall.EINTR
+	var n int
+	var errno syscall.Errno
+	closed := raw.Control(func(fd uintptr) { n, errno = rawio.Peek(int(fd)) })
+	empty := errno == syscall.EAGAIN || errno == syscall.EINTR
 	return n > 0, closed != nil || (n <= 0 && !empty)
 }

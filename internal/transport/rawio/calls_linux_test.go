@@ -33,3 +33,23 @@ func TestWriteSegments(t *testing.T) {
 		t.Errorf("to a full socket: %v", errno)
 	}
 }
+
+func TestPeekTakesNothing(t *testing.T) {
+	from, to := socketPair(t)
+	if _, errno := rawio.Peek(to); errno != unix.EAGAIN {
+		t.Errorf("an empty socket: %v", errno)
+	}
+	rawio.Write(from, []byte("ab"))
+	if err := unix.Shutdown(from, unix.SHUT_WR); err != nil {
+		t.Fatal(err)
+	}
+	if n, errno := rawio.Peek(to); n != 1 || errno != 0 {
+		t.Errorf("a socket with input: %d, %v", n, errno)
+	}
+	if n, errno := rawio.Read(to, make([]byte, 3)); n != 2 {
+		t.Errorf("read %d of 2 bytes afterwards: %v", n, errno)
+	}
+	if n, errno := rawio.Peek(to); n != 0 || errno != 0 {
+		t.Errorf("a socket whose input has ended: %d, %v", n, errno)
+	}
+}
