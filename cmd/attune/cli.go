@@ -12,12 +12,14 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/client/shell"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 )
+
+// commandTimeout outlasts the attempts of a proxy, so that a command prints the cause of a failure instead of a timeout.
+const commandTimeout = 3 * time.Second
 
 // shellFlags are the flags of `attune cli`, and of the equivalent commands.
 type shellFlags struct {
@@ -31,7 +33,7 @@ type shellFlags struct {
 // add adds the flags that every command of the shell has.
 func (o *shellFlags) add(f *pflag.FlagSet) {
 	f.StringSliceVarP(&o.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
-	f.DurationVar(&o.timeout, "timeout", client.DefaultTimeout, "limit for connecting, sending and each response; unless it is given, the lookup of a host name may take up to 30s more")
+	f.DurationVar(&o.timeout, "timeout", commandTimeout, "limit for connecting, sending and each response; unless it is given, the lookup of a host name may take up to 30s more")
 	f.StringVar(&o.admin, "admin", "", "admin address of the controller; each of --server and --admin is derived from the other if missing")
 	connect.AddAccessFlags(f, &o.token, &o.tls)
 }
