@@ -119,9 +119,9 @@ func (s *judgement) diagnoseReplicas() {
 	case spare < 0:
 		d.Data = append(d.Data, up+", which is no quorum: nothing can be written.")
 	case spare == 0:
-		s.noteServed("All keys are served, and no acknowledged write is lost. " + up + ": one more failure costs the quorum.")
+		s.noteServed("All keys are served, and this failure loses no acknowledged write. " + up + ": one more failure costs the quorum.")
 	default:
-		s.noteServed(fmt.Sprintf("All keys are served, and no acknowledged write is lost. %s: %d more may fail.", up, spare))
+		s.noteServed(fmt.Sprintf("All keys are served, and this failure loses no acknowledged write. %s: %d more may fail.", up, spare))
 	}
 }
 

@@ -50,7 +50,7 @@ func stayLine(stay time.Duration) string {
 	if stay == 0 {
 		return ""
 	}
-	if stay > 10*time.Second {
+	if stay > time.Second {
 		stay = stay.Truncate(time.Second)
 	}
 	return fmt.Sprintf("The cache is full: at present an unused item stays for about %v.\n", stay)

@@ -18,6 +18,7 @@ func TestStayLine(t *testing.T) {
 	for ms, want := range map[status.Millis]string{
 		0:      "",
 		850:    "The cache is full: at present an unused item stays for about 850ms.\n",
+		6999:   "The cache is full: at present an unused item stays for about 6s.\n",
 		754321: "The cache is full: at present an unused item stays for about 12m34s.\n",
 	} {
 		if got := stayLine(ms.Duration()); got != want {
