@@ -41,9 +41,9 @@ func (l *connLimit) current() int {
 	return conns
 }
 
-// forSockets returns the limit for a connection that needs a descriptor. It leaves room for the two sockets of each trunk,
-// which do not count as connections.
+// forSockets returns the limit for a connection that needs a descriptor. Each trunk has two sockets that do not count as
+// connections, and each stream counts as a connection without having a socket.
 func (l *connLimit) forSockets() int {
-	conns := l.current()
-	return min(conns, l.sockets-2*int(l.srv.counts.trunks.Load()))
+	conns, counts := l.current(), &l.srv.counts
+	return min(conns, l.sockets-2*int(counts.trunks.Load())+int(counts.streams.Load()))
 }

@@ -116,12 +116,24 @@ func TestTrunksLeaveFewerSocketsToConnections(t *testing.T) {
 	cfg := testConfig()
 	cfg.MaxConns = 10
 	limit := connLimit{srv: start(t, cfg)}
-	limit.srv.counts.trunks.Add(3)
-	if n := limit.forSockets(); n != 10 {
-		t.Errorf("with descriptors to spare, %d connections are allowed", n)
+	var open func() *mux.Stream
+	for range 3 {
+		open = dialTrunk(t, limit.srv)
 	}
-	limit.sockets, limit.computed = 12, time.Now().Add(time.Hour) // so that it is not computed again
-	if n := limit.forSockets(); n != 6 {
-		t.Errorf("with 12 descriptors and 3 trunks, %d connections are allowed", n)
+	allows := func(conns int, when string) {
+		attunetest.Eventually(t, when+", the limit is as expected", func() bool { return limit.forSockets() == conns })
 	}
+	allows(10, "with descriptors to spare")
+	limit.sockets, limit.computed = 10, time.Now().Add(time.Hour) // so that it is not computed again
+	allows(7, "with 4 sockets left beside 3 trunks and their first streams")
+	var streams []*mux.Stream
+	for range 4 {
+		streams = append(streams, open())
+		expect(t, streams[len(streams)-1], "mn\r\n", "MN\r\n")
+	}
+	allows(10, "with more streams than sockets of trunks")
+	for _, s := range streams {
+		s.Close()
+	}
+	allows(7, "after these streams")
 }
