@@ -12,6 +12,8 @@ import (
 const (
 	// noticeableDelay is the time for a round after which its client may have given up.
 	noticeableDelay = 100 * time.Millisecond
+	// openingTrips is how many round trips a new link can take: for TCP, TLS, the login and the greeting.
+	openingTrips = 4
 	// promptClose is the time after its input within which a client that closes has not waited for the responses, and so has
 	// not given up. It is shorter than even the short timeouts of clients.
 	promptClose = 4 * time.Millisecond
@@ -23,6 +25,14 @@ type delay struct{ inputs int }
 
 func (d *delay) note()       { d.inputs = 2 }
 func (d *delay) noted() bool { return d.inputs > 0 }
+
+// noteSlowOpening notes a delay if a new link, begun at the given time, has taken longer than its distance explains. After a
+// wrong password, a controller delays logins for seconds.
+func (s *session) noteSlowOpening(to *controller, began time.Time) {
+	if time.Since(began) > noticeableDelay+openingTrips*to.lastProbe().roundTrip {
+		s.delay.note()
+	}
+}
 
 // ageDelay is called when the present input is used up, before the client gets the last responses to it.
 func (s *session) ageDelay() {

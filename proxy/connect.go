@@ -23,6 +23,7 @@ func (s *session) connect(a *attempt) (reused bool, err error) {
 	}
 	needsGreeting := false
 	if !reused {
+		defer s.noteSlowOpening(a.At, time.Now())
 		l := s.openAtOnce(a)
 		if l == nil {
 			l, err = s.open(*a)

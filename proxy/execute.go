@@ -123,9 +123,6 @@ func (x *execution) connect(commands int) event {
 		s.port.proxy.counts.repeated.Add(uint64(commands))
 	}
 	reused, err := s.connect(a)
-	if !reused && time.Since(x.now) > noticeableDelay { // a controller can delay a login for seconds
-		s.delay.note()
-	}
 	switch {
 	case err != nil:
 		return x.unreachable(err)
@@ -157,6 +154,7 @@ func (x *execution) send(from int) error {
 	}
 	if x.link.owesLogin {
 		defer clear(s.segments) // the link has a copy
+		defer s.noteSlowOpening(a.At, x.now)
 		return x.link.sendWithLogin(s.login, s.segments)
 	}
 	x.link.send(s.segments)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/lab/history"
+	"github.com/attunekv/attune/proxy"
 )
 
 func (w *world) pipelineTo(proxy history.Target) *pipeline {
@@ -116,10 +117,17 @@ func TestSimWriteThatWasGivenUpDoesNotWaitBehindALogin(t *testing.T) { giveUpWri
 func TestSimWriteThatWasGivenUpDoesNotFollowALogin(t *testing.T) { giveUpWriteDuringLogin(t, 1) }
 
 func giveUpWriteDuringLogin(t *testing.T, controllers int) {
+	asApp := asUser("app", "secret")
+	t.Run("alone", func(t *testing.T) { giveUpWriteAfter(t, controllers, asApp, "") })
+	t.Run("after a read", func(t *testing.T) { giveUpWriteAfter(t, controllers, asApp, "get other\r\n") })
+	t.Run("after its own login", func(t *testing.T) { giveUpWriteAfter(t, controllers, nil, logInAs("app", "secret")) })
+}
+
+func giveUpWriteAfter(t *testing.T, controllers int, tune func(*proxy.Options), earlier string) {
 	users := newAuthFile(t, "app:secret\n")
 	simulate(t, shape{controllers: controllers, level: linearizable, tune: users.use}, func(w *world) {
 		users.requireLogins(w)
-		p, other := w.startCachingProxy(asUser("app", "secret")), w.startCachingProxy(asUser("app", "secret")).connect()
+		p, other := w.startCachingProxy(tune), w.startCachingProxy(asUser("app", "secret")).connect()
 		time.Sleep(time.Second)
 		for _, m := range w.machines {
 			conn, err := p.process.host.Dial(w.t.Context(), m.addr(clientPort))
@@ -128,11 +136,32 @@ func giveUpWriteDuringLogin(t *testing.T, controllers int) {
 			conn.Close()
 		}
 		impatient := p.connect()
-		fmt.Fprint(impatient, setOf("k", "old"))
+		fmt.Fprint(impatient, earlier+setOf("k", "old"))
 		time.Sleep(200 * time.Millisecond)
 		impatient.Close()
 		w.must(other.ask(setOf("k", "new"), "STORED\r\n"))
 		time.Sleep(5 * time.Second)
 		w.must(other.ask("get k\r\n", hit("k", "new")))
+	})
+}
+
+// The script closes its sending side while its link is being opened, and still reads the responses.
+func TestSimScriptIsServedByADistantController(t *testing.T) {
+	users := newAuthFile(t, "app:secret\n")
+	simulate(t, shape{controllers: 1, level: linearizable, tune: users.use}, func(w *world) {
+		users.requireLogins(w)
+		w.net.SetDistance(func(_, _ netip.Addr) time.Duration { return 75 * time.Millisecond })
+		p := w.startCachingProxy(asUser("app", "secret"))
+		time.Sleep(5 * time.Second) // for a probe
+		script := p.connect()
+		for range 5 {
+			fmt.Fprint(script, setOf("k", "v"))
+			time.Sleep(2 * time.Millisecond)
+		}
+		w.must(script.Conn.(interface{ CloseWrite() error }).CloseWrite())
+		responses, err := io.ReadAll(script.replies)
+		if string(responses) != strings.Repeat("STORED\r\n", 5) {
+			t.Errorf("the script has got %q: %v", responses, err)
+		}
 	})
 }
