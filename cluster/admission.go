@@ -71,6 +71,9 @@ func (p *Port) Enter(ctx context.Context, kind byte, request []byte) (a Admissio
 		} else {
 			a, err = p.Ask(ctx, kind, request)
 		}
+		if err == nil && !founded {
+			c.ExpectRename() // the cluster may just have been renamed, while gossip still has its former id
+		}
 		if err == nil {
 			return a, founded, nil
 		}
