@@ -12,6 +12,8 @@ import (
 const (
 	// noticeableDelay is the time for a round after which its client may have given up.
 	noticeableDelay = 100 * time.Millisecond
+	// slowOpening replaces it for the opening of a link, as the hash of a password can take some tenths of a second.
+	slowOpening = 500 * time.Millisecond
 	// openingTrips is how many round trips a new link can take: for TCP, TLS, the login and the greeting.
 	openingTrips = 4
 	// promptClose is the time after its input within which a client that closes has not waited for the responses, and so has
@@ -27,9 +29,10 @@ func (d *delay) note()       { d.inputs = 2 }
 func (d *delay) noted() bool { return d.inputs > 0 }
 
 // noteSlowOpening notes a delay if a new link, begun at the given time, has taken longer than its distance explains. After a
-// wrong password, a controller delays logins for seconds.
+// wrong password, a controller delays logins for seconds. Until a probe has measured the distance, that may explain any time.
 func (s *session) noteSlowOpening(to *controller, began time.Time) {
-	if time.Since(began) > noticeableDelay+openingTrips*to.lastProbe().roundTrip {
+	probe := to.lastProbe()
+	if probe.measured && time.Since(began) > slowOpening+openingTrips*probe.roundTrip {
 		s.delay.note()
 	}
 }

@@ -147,12 +147,18 @@ func giveUpWriteAfter(t *testing.T, controllers int, tune func(*proxy.Options), 
 
 // The script closes its sending side while its link is being opened, and still reads the responses.
 func TestSimScriptIsServedByADistantController(t *testing.T) {
+	const forProbe = 10 * time.Second
+	t.Run("measured", func(t *testing.T) { runDistantScript(t, forProbe) })
+	t.Run("just started", func(t *testing.T) { runDistantScript(t, 0) })
+}
+
+func runDistantScript(t *testing.T, startsAfter time.Duration) {
 	users := newAuthFile(t, "app:secret\n")
 	simulate(t, shape{controllers: 1, level: linearizable, tune: users.use}, func(w *world) {
 		users.requireLogins(w)
-		w.net.SetDistance(func(_, _ netip.Addr) time.Duration { return 75 * time.Millisecond })
+		w.net.SetDistance(func(_, _ netip.Addr) time.Duration { return 270 * time.Millisecond })
 		p := w.startCachingProxy(asUser("app", "secret"))
-		time.Sleep(5 * time.Second) // for a probe
+		time.Sleep(startsAfter)
 		script := p.connect()
 		for range 5 {
 			fmt.Fprint(script, setOf("k", "v"))
