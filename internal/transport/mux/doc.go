@@ -3,7 +3,7 @@
 //
 //	handshake.go  how connections become a trunk
 //	trunk.go      the streams of a trunk, and its end
-//	lane.go       one connection of a trunk: its queue, its sender and its receiver
+//	lane.go       one connection of a trunk: its queue, when that is sent, and its receiver
 //	frame.go      the format of frames
 //	stream.go     reads, writes and flow control; input.go: unread bytes; deadline.go: timeouts
 //	socket*.go    the socket beneath a lane

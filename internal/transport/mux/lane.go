@@ -12,6 +12,9 @@ import (
 const (
 	// maxQueue is how many bytes may wait for a connection before the writes beyond the small window wait, too.
 	maxQueue = 128 << 10
+	// fullBatch is how many bytes a lane sends without waiting for further streams. Otherwise all pipelines would move as one
+	// batch, and each side would be idle while the other works on it.
+	fullBatch = 16 << 10
 	// A lane that has moved more than fewFrames since its last write gathers further ones, for up to maxPolls of the network.
 	fewFrames, maxPolls = 3, 4
 )
@@ -36,10 +39,13 @@ type lane struct {
 	frames  int           // how many have arrived or were queued since the last write
 	line    []*Stream     // those that wait for room in the queue; each gets one frame in its turn
 	changed sync.Cond     // the queue has got its first frame or was emptied, or the trunk has ended
+	isDue   bool          // the queue is to be sent now
+	due     sync.Cond     // isDue was set, or the trunk has ended
 }
 
 func (l *lane) start() {
 	t := l.trunk
+	t.running.Go(l.pace)
 	t.running.Go(func() { t.fail(l.send()) })
 	t.running.Go(func() { t.fail(l.receive()) })
 }
@@ -69,7 +75,16 @@ func (l *lane) addDataLocked(segments [][]byte, n int) [][]byte {
 			segments = segments[1:]
 		}
 	}
+	if l.queue.Len() >= fullBatch {
+		l.makeDueLocked()
+	}
 	return segments
+}
+
+// makeDueLocked has the queue sent, unless it is empty.
+func (l *lane) makeDueLocked() {
+	l.isDue = l.queue != nil
+	l.due.Signal()
 }
 
 // queuedLocked returns the size of the queue in bytes.
@@ -104,17 +119,13 @@ func (l *lane) wakeLineLocked() {
 	}
 }
 
-// send writes the queue until the trunk has ended, and returns why.
+// send writes the queue whenever that is due. It returns why the trunk has ended.
 func (l *lane) send() error {
 	for {
-		if err := l.awaitFrames(); err != nil {
+		batch, err := l.takeDue()
+		if err != nil {
 			return err
 		}
-		runtime.Gosched() // other streams that are about to write share the system call
-		if l.trunk.hasDialed() {
-			l.gather()
-		}
-		batch := l.takeQueue()
 		if err := l.conn.write(batch.Bytes()); err != nil {
 			return err
 		}
@@ -122,14 +133,47 @@ func (l *lane) send() error {
 	}
 }
 
-func (l *lane) awaitFrames() error {
+// takeDue waits until the queue is due, and empties it.
+func (l *lane) takeDue() (frames *bytes.Buffer, err error) {
 	t := l.trunk
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for l.queue == nil && t.err == nil {
+	for !l.isDue && t.err == nil {
+		l.due.Wait()
+	}
+	if t.err != nil {
+		return nil, t.err
+	}
+	frames, l.queue, l.frames, l.isDue = l.queue, nil, 0, false
+	l.wakeLineLocked()
+	l.changed.Broadcast()
+	return frames, nil
+}
+
+// pace makes a queue of less than fullBatch due, once the streams that are about to write have joined it. It has a goroutine
+// of its own, as one that has yielded cannot be woken early for a full batch. It returns when the trunk has ended.
+func (l *lane) pace() {
+	t := l.trunk
+	for l.awaitFrames() {
+		runtime.Gosched()
+		if t.hasDialed() {
+			l.gather()
+		}
+		t.mu.Lock()
+		l.makeDueLocked()
+		t.mu.Unlock()
+	}
+}
+
+// awaitFrames waits for frames that are not due yet. It returns false if the trunk has ended.
+func (l *lane) awaitFrames() bool {
+	t := l.trunk
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for (l.queue == nil || l.isDue) && t.err == nil {
 		l.changed.Wait()
 	}
-	return t.err
+	return t.err == nil
 }
 
 // gather lets the goroutines run whose sockets are ready, for as long as that adds frames to a busy lane. Each write of a proxy
@@ -138,23 +182,14 @@ func (l *lane) gather() {
 	had := 0
 	for range maxPolls {
 		l.trunk.mu.Lock()
-		has, isFull := l.frames, l.queuedLocked() >= maxData
+		has, isDue := l.frames, l.isDue
 		l.trunk.mu.Unlock()
-		if has == had || has <= fewFrames || isFull {
+		if has == had || has <= fewFrames || isDue {
 			return
 		}
 		had = has
 		timeslice.Poll()
 	}
-}
-
-func (l *lane) takeQueue() (frames *bytes.Buffer) {
-	l.trunk.mu.Lock()
-	defer l.trunk.mu.Unlock()
-	frames, l.queue, l.frames = l.queue, nil, 0
-	l.wakeLineLocked()
-	l.changed.Broadcast()
-	return frames
 }
 
 // receive passes frames to their streams until the connection fails.

@@ -316,6 +316,27 @@ func TestWritesOfTheSameMomentShareACall(t *testing.T) {
 	})
 }
 
+func TestFullBatchWaitsForNoFurtherStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		socket := &wire{Conn: near, perByte: new(atomic.Int64)}
+		trunk, first := newTrunk(connOf(socket), key{}, &account{limit: mediumWindow}, nil)
+		trunk.running.Go(func() { trunk.fail(trunk.main.send()) }) // without pace, as if the gathering never ended
+		defer trunk.Wait()
+		defer trunk.Abort()
+		defer far.Close()
+		for _, wantCalls := range []int64{0, 1} {
+			if _, err := first.Write(make([]byte, fullBatch/2)); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			if n := socket.writes.Load(); n != wantCalls {
+				t.Errorf("the lane has made %d calls, want %d", n, wantCalls)
+			}
+		}
+	})
+}
+
 func TestInputOutlastsTheEnd(t *testing.T) {
 	for _, size := range []int{1, mediumWindow} {
 		for _, aborts := range []bool{false, true} {

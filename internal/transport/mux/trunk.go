@@ -59,7 +59,7 @@ func (t *Trunk) hasDialed() bool { return t.accept == nil }
 
 func (t *Trunk) newLane(conn Conn) *lane {
 	l := &lane{trunk: t, conn: conn}
-	l.changed.L = &t.mu
+	l.changed.L, l.due.L = &t.mu, &t.mu
 	return l
 }
 
@@ -161,6 +161,7 @@ func (t *Trunk) end(why error) []*lane {
 	lanes := t.lanesLocked()
 	for _, l := range lanes {
 		l.changed.Broadcast()
+		l.due.Signal()
 	}
 	return lanes
 }
