@@ -82,7 +82,7 @@ securityContext:
 
 {{/* A checksum of the settings that take effect only at a start. */}}
 {{- define "attune.startSettings" -}}
-{{ omit .Values.settings "read-lease" "write-acks" "max-skew" "tombstone-max-age" "repair-rate" "hot-cache" "max-item-size" "eviction"
+{{ omit .Values.settings "read-lease" "write-acks" "max-skew" "tombstone-max-age" "repair-rate" "hot-cache" "max-item-size" "eviction" "warm-from"
   "max-conns" "max-conns-per-address" "idle-timeout" "op-timeout" "disable-flush-all" "disable-dumping" "disable-top" "enable-shutdown"
   "max-staleness" "when-behind" "fallback" "trace-endpoint" "trace-sample" "log-level" "log-sample"
   | toJson | sha256sum | trunc 16 }}
