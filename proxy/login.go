@@ -66,10 +66,6 @@ func (s *session) rejectsClient(err error) bool { return isRejection(err) && s.l
 func (s *session) logIn() {
 	s.finishRound()
 	r := &s.request
-	if len(r.User) == 0 {
-		s.out.add(r.AppendLogin(nil, false))
-		return
-	}
 	if err := s.adoptLogin(); err == nil || isRejection(err) {
 		s.out.add(r.AppendLogin(nil, err == nil))
 	} else {
@@ -79,6 +75,9 @@ func (s *session) logIn() {
 
 // adoptLogin opens a link with the user and the password of the parsed command. If that works, they are the session's login.
 func (s *session) adoptLogin() error {
+	if len(s.request.User) == 0 { // the link would get the login of the proxy
+		return new(client.LoginError)
+	}
 	before := s.login
 	s.route.closeAll()
 	s.login.user, s.login.password = string(s.request.User), string(s.request.Password)
