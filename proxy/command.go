@@ -1,8 +1,6 @@
 package proxy
 
 import (
-	"bytes"
-
 	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
@@ -10,9 +8,10 @@ import (
 
 // The faults that the proxy finds outside of an attempt.
 var (
-	noMemory     = retry.ParseFault(failure.ProxyFull.Error())
-	earlierWrite = retry.ParseFault(failure.EarlierWrite.Error())
-	oldValue     = retry.ParseFault(failure.OldValue.Error())
+	noMemory      = retry.ParseFault(failure.ProxyFull.Error())
+	earlierWrite  = retry.ParseFault(failure.EarlierWrite.Error())
+	oldValue      = retry.ParseFault(failure.OldValue.Error())
+	behindFailure = retry.ParseFault(failure.Skipped.Error())
 )
 
 // command is a request of a client, until the client has its response.
@@ -49,11 +48,17 @@ func (c *command) isLocal() bool { return c.Answered() && c.request == nil }
 
 // hasSeveralKeys reports whether c is a text get or gat of more than one key.
 func (c *command) hasSeveralKeys() bool {
-	wordsWithOneKey := 2
-	if c.Writes {
-		wordsWithOneKey++ // the TTL of a gat
+	if !c.OfRead() {
+		return false
 	}
-	return c.OfRead() && len(bytes.Fields(c.request)) > wordsWithOneKey
+	keys := 0
+	for range protocol.OpsOf(c.request) {
+		keys++
+		if keys > 1 {
+			return true
+		}
+	}
+	return false
 }
 
 // isTextGet reports whether c is a pending get or gets of the text dialect.

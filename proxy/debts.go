@@ -147,12 +147,17 @@ func (all *debts) find(key []byte, found map[login][]debt) {
 	}
 }
 
-// has reports whether there is a debt for a key.
+// has reports whether any login has a debt for a key.
 func (all *debts) has(key []byte) bool {
 	if all.count.Load() == 0 {
 		return false
 	}
-	found := make(map[login][]debt)
-	all.find(key, found)
-	return len(found) > 0
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for _, keys := range all.byLogin {
+		if _, known := keys[string(key)]; known {
+			return true
+		}
+	}
+	return false
 }

@@ -35,6 +35,26 @@ func (s *session) execute(commands []command) {
 		s.ended = true
 		return
 	}
+	if !s.isAbandoned {
+		commands = s.try(commands)
+	}
+	if s.isAbandoned {
+		s.failAll(commands)
+	}
+}
+
+// failAll delivers commands without an attempt at the pending ones.
+func (s *session) failAll(commands []command) {
+	for i := range commands {
+		if commands[i].Pending() {
+			commands[i].Fail(behindFailure)
+		}
+	}
+	s.deliver(commands)
+}
+
+// try runs the attempts at commands. It returns those that are not delivered, as the session has ended or is abandoned.
+func (s *session) try(commands []command) (rest []command) {
 	began := time.Now()
 	s.payFirst(commands)
 	states := s.states[:0]
@@ -42,27 +62,28 @@ func (s *session) execute(commands []command) {
 		states = append(states, &commands[i].Command)
 	}
 	x := execution{session: s, commands: commands, round: retry.New(s.port, s.round.kind(), states, began)}
-	x.run()
+	delivered := x.run()
 	clear(states)
 	s.states = states
 	why, gaveUp := x.round.GaveUp()
 	if gaveUp {
 		s.port.log.Warn("giving up on repeated writes", zap.String("reason", why.Text))
 	}
+	return commands[delivered:]
 }
 
-// run returns when all commands are settled, or the session has ended.
-func (x *execution) run() {
+// run returns when all commands are settled, or the session cannot go on. The result is the number of commands that are delivered.
+func (x *execution) run() (delivered int) {
 	s := x.session
 	e, awaited := x.outcome(retry.Began), 0
 	for {
 		action := x.round.Step(e, x.now)
 		s.deliver(x.commands[action.From:action.To])
 		if !x.handleResponse(awaited, action.Response) {
-			s.ended = true
+			s.breakOff()
 			s.route.closeLink()
 			s.route.endUse(x.link)
-			return
+			return action.To
 		}
 		awaited = action.Index
 		switch action.Do {
@@ -82,27 +103,21 @@ func (x *execution) run() {
 			sleep.For(s.ctx, retry.Pause)
 			e = x.outcome(retry.Waited)
 		case retry.HangUp:
-			s.ended = true
-			return
+			s.isAbandoned = true
+			return action.To
 		case retry.Finish:
-			return
+			return action.To
 		}
-		if x.mustEnd(&e) {
+		isBetweenAttempts := e.Kind == retry.Released || e.Kind == retry.Waited
+		switch {
+		case e.Kind == retry.Unreachable && s.rejectsClient(e.Err):
 			s.ended = true
-			return
+			return action.To
+		case isBetweenAttempts && s.ctx.Err() != nil:
+			s.breakOff()
+			return action.To
 		}
 	}
-}
-
-// mustEnd reports whether the session ends at an event, whatever could become of its commands.
-func (x *execution) mustEnd(e *event) bool {
-	switch e.Kind {
-	case retry.Unreachable:
-		return x.session.rejectsClient(e.Err)
-	case retry.Released, retry.Waited:
-		return x.session.ctx.Err() != nil
-	}
-	return false
 }
 
 // outcome reads the clock, and returns an event with the present state of the session.

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -21,37 +22,57 @@ const paymentWait = time.Second
 // discards reports whether op is to do away with the value of its key, whatever that is.
 func discards(op *attune.Op) bool {
 	overwrites := op.Verb == attune.Set || op.Verb == attune.Replace
-	return (overwrites || op.Verb == attune.Delete) && !op.Mode.Has(attune.IfCAS)
+	return (overwrites || deletes(op)) && !op.Mode.Has(attune.IfCAS)
 }
 
-// discarding returns the op of a command if that discards a value, or else nil.
-func (c *command) discarding() *attune.Op {
-	for op := range protocol.OpsOf(c.request) {
-		if discards(op) {
-			return op
-		}
-		break
+// deletes reports whether op is to leave its key without a value. Any command does that which sets an expiry in the past.
+func deletes(op *attune.Op) bool {
+	switch op.Verb {
+	case attune.Delete:
+		return true
+	case attune.Set, attune.Replace, attune.Touch:
+		return hasPassed(op.Exptime)
+	case attune.Get:
+		return op.Mode.Has(attune.Retime) && hasPassed(op.Exptime)
 	}
-	return nil
+	return false
 }
 
-// owe records the debt of a command that has failed, if it leaves one. It returns the fault for the client, which must not say
-// that the command has no effect.
+func hasPassed(exptime int64) bool {
+	now := time.Now().UnixMilli()
+	return exptime != 0 && attune.Deadline(exptime, now) <= now
+}
+
+// needsValue reports whether op could return the value of its key, or build a new one from it.
+func needsValue(op *attune.Op) bool {
+	return op.Verb == attune.Get || (op.Verb != attune.Flush && !discards(op))
+}
+
+// owe records the debts of a command that has failed. It returns the fault for the client, which must not say that the command
+// has no effect if it leaves a debt.
 func (s *session) owe(c *command) retry.Fault {
-	op := c.discarding()
-	if op == nil || failure.TookEffect(c.Fault()) {
+	if failure.TookEffect(c.Fault()) {
 		return c.Fault()
 	}
-	d := debt{key: string(op.Key.Text), cutoffs: cutoffs{before: s.sentAt()}}
-	if !d.before.After(time.Time{}) {
-		s.port.lose("it was sent before the proxy had started, at an unknown time")
-		return c.Fault()
+	owes, sent := false, sync.OnceValue(s.sentAt)
+	for op := range protocol.OpsOf(c.request) {
+		if !discards(op) { // the keys of a gat all have the same op
+			break
+		}
+		if !sent().After(time.Time{}) {
+			s.port.lose("it was sent before the proxy had started, at an unknown time")
+			continue
+		}
+		d := debt{key: string(op.Key.Text), cutoffs: cutoffs{before: sent()}}
+		// Nothing else can supply a lasting value. So it is left to a client that learns that its new one was not stored.
+		if deletes(op) || c.NoReply() {
+			d.lastingBefore = d.before
+		}
+		if s.port.owe(s.login, d) {
+			owes = true
+		}
 	}
-	// Nothing else can supply a lasting value. So it is left to a client that learns that its new one was not stored.
-	if op.Verb == attune.Delete || c.NoReply() {
-		d.lastingBefore = d.before
-	}
-	if !s.port.owe(s.login, d) || c.Fault().LeavesDoubt() {
+	if !owes || c.Fault().LeavesDoubt() {
 		return c.Fault()
 	}
 	return retry.ParseFault(failure.RemovalOwed.Error() + ": " + strings.TrimPrefix(c.Fault().Text, "not executed: "))
@@ -62,13 +83,15 @@ func (s *session) forgive(c *command) {
 	if !c.Writes || s.port.debts.count.Load() == 0 {
 		return
 	}
-	op := c.discarding()
-	if op == nil || op.Verb == attune.Replace || op.Mode.Has(attune.Invalidate) { // these depend on the item, and may leave it
-		return
-	}
 	sent := s.arrival.readSince
-	if s.port.debts.end(s.login, debt{key: string(op.Key.Text), cutoffs: cutoffs{sent, sent}}) {
-		s.port.proxy.counts.needless.Add(1)
+	for op := range protocol.OpsOf(c.request) {
+		isBlind := op.Verb == attune.Set || op.Verb == attune.Delete // other commands depend on the item, and may leave it
+		if !isBlind || !discards(op) || op.Mode.Has(attune.Invalidate) {
+			return
+		}
+		if s.port.debts.end(s.login, debt{key: string(op.Key.Text), cutoffs: cutoffs{sent, sent}}) {
+			s.port.proxy.counts.needless.Add(1)
+		}
 	}
 }
 
@@ -117,13 +140,19 @@ func (pt *port) withholdOldValues(c *command, keys protocol.Keys) {
 	}
 }
 
-// debtsOf returns the debts for the values that pending commands could return or change.
+// debtsOf returns the debts for the values that pending commands could return or change. It returns each debt once, however often
+// the commands name its key.
 func (pt *port) debtsOf(commands []command) map[login][]debt {
-	found := make(map[login][]debt)
+	found, seen := make(map[login][]debt), make(map[string]bool)
 	for i := range commands {
+		if !commands[i].Pending() {
+			continue
+		}
 		for op := range protocol.OpsOf(commands[i].request) {
-			if commands[i].Pending() && op.Verb != attune.Flush && !discards(op) {
-				pt.debts.find(op.Key.Text, found)
+			key := op.Key.Text
+			if needsValue(op) && !seen[string(key)] && pt.debts.has(key) {
+				seen[string(key)] = true
+				pt.debts.find(key, found)
 			}
 		}
 	}

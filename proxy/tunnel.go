@@ -23,6 +23,7 @@ func needsTunnel(r *protocol.Request) bool {
 func (s *session) tunnel() {
 	s.finishRound()
 	s.out.flush()
+	s.ended = s.ended || s.isAbandoned
 	if s.ended {
 		return
 	}

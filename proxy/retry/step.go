@@ -65,7 +65,7 @@ type Verb uint8
 
 const (
 	Finish  Verb = iota // all commands are settled
-	HangUp              // so they are, and the client's connection is to end
+	HangUp              // so they are, and no later command of the client is to be executed
 	Connect             // get a link for [Round.Attempt]
 	Send                // send all pending commands on it, and then do as for Receive
 	Receive             // read the next part of a response
