@@ -16,6 +16,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/files/storedir"
 	"github.com/attunekv/attune/internal/resource/diskspace"
 )
 
@@ -112,7 +113,7 @@ func number(name, prefix string) (uint64, bool) {
 }
 
 // ErrInUse is returned while another process has locked the directory.
-var ErrInUse = errors.New("in use by another process: stop that, or give this one another directory")
+var ErrInUse = storedir.ErrInUse
 
 // files is a locked directory; its methods make all changes to it.
 type files struct {
@@ -162,14 +163,14 @@ func lockDir(o Options) (*files, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := lockFile(f.lock); err != nil {
+	if err := storedir.Lock(f.lock); err != nil {
 		return nil, errors.Join(err, f.lock.Close())
 	}
 	return f, nil
 }
 
-// syncAbove is syncDir; tests replace it.
-var syncAbove = syncDir
+// syncAbove is storedir.Sync; tests replace it.
+var syncAbove = storedir.Sync
 
 // syncParents syncs the directories above dir, because dir and its parents may have just been created. It skips
 // directories that this process may not read, or that are on a read-only disk.
@@ -191,7 +192,7 @@ func syncParents(dir string) error {
 }
 
 // release unlocks the directory.
-func (f *files) release() error { return unlockAndClose(f.lock) }
+func (f *files) release() error { return storedir.UnlockAndClose(f.lock) }
 
 // advise adds advice for the operator to an error, if there is any for that error.
 func advise(err error) error {
@@ -296,7 +297,7 @@ func (f *files) syncDir() error {
 	if err := f.callHook("syncdir", ""); err != nil {
 		return err
 	}
-	if err := syncDir(f.Dir); err != nil {
+	if err := storedir.Sync(f.Dir); err != nil {
 		return fmt.Errorf("sync the directory: %w", err)
 	}
 	return nil

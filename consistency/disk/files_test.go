@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/attunekv/attune/internal/files/storedir"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -210,7 +212,7 @@ func TestStateThatIsDamaged(t *testing.T) {
 func TestTheWayToADirectoryIsSynced(t *testing.T) {
 	dir := t.TempDir()
 	failed := errors.New("no")
-	defer func() { syncAbove = syncDir }()
+	defer func() { syncAbove = storedir.Sync }()
 	for _, c := range []struct {
 		fails string
 		err   error

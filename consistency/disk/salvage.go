@@ -8,6 +8,8 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"github.com/attunekv/attune/internal/files/storedir"
 )
 
 // Salvage is the readable part of a damaged or incomplete directory. It may have values that were replaced or deleted
@@ -51,7 +53,7 @@ func (f *files) checkUnlocked() error {
 		return nil
 	}
 	if err == nil {
-		err = errors.Join(lockFile(lock), unlockAndClose(lock))
+		err = errors.Join(storedir.Lock(lock), storedir.UnlockAndClose(lock))
 	}
 	return err
 }

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"sync"
@@ -25,6 +24,7 @@ import (
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/internal/files/snapshot"
+	"github.com/attunekv/attune/internal/files/storedir"
 	"github.com/attunekv/attune/internal/files/userinput"
 	"github.com/attunekv/attune/internal/resource/sleep"
 )
@@ -190,7 +190,7 @@ func saveFrom(cmd *cobra.Command, from io.Reader, file, incomplete string) (*con
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("nothing was saved: %w", err), os.Remove(temp.Name()))
 	}
-	if err := syncDir(filepath.Dir(file)); err != nil {
+	if err := storedir.Sync(filepath.Dir(file)); err != nil {
 		return nil, fmt.Errorf("saved, but possibly not durable after a power failure: %w", err)
 	}
 	fmt.Fprintf(out, "saved %d items, %s\n", sum.items, humanize.IBytes(uint64(sum.file)))
@@ -199,18 +199,6 @@ func saveFrom(cmd *cobra.Command, from io.Reader, file, incomplete string) (*con
 		fmt.Fprintf(cmd.ErrOrStderr(), "The incomplete snapshot is in %s; %s was not written.\n", target, file)
 	}
 	return sum, nil
-}
-
-// syncDir flushes the entries of a directory to disk.
-func syncDir(dir string) error {
-	if runtime.GOOS == "windows" {
-		return nil // not supported there, and not required by the file system
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // warnMissing reports the items that a snapshot lacks, if any.

@@ -1,6 +1,6 @@
 //go:build unix
 
-package disk
+package storedir
 
 import (
 	"errors"
@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockFile takes the lock of an open file, for as long as it is open.
-func lockFile(f *os.File) error {
+// Lock takes the lock of an open file, for as long as it is open.
+func Lock(f *os.File) error {
 	err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	if err == unix.EWOULDBLOCK {
 		return ErrInUse
@@ -18,14 +18,15 @@ func lockFile(f *os.File) error {
 	return err
 }
 
-// unlockAndClose releases the lock of a file at once. Close alone would not: a child process that is being
+// UnlockAndClose releases the lock of a file at once. Close alone would not: a child process that is being
 // started shares the file, and its lock, until it has called exec.
-func unlockAndClose(f *os.File) error {
+func UnlockAndClose(f *os.File) error {
 	err := unix.Flock(int(f.Fd()), unix.LOCK_UN)
 	return errors.Join(err, f.Close())
 }
 
-func syncDir(dir string) error {
+// Sync makes the names in a directory survive a power failure.
+func Sync(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
 		return err
