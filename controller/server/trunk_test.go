@@ -1,8 +1,12 @@
 package server
 
 import (
+	"bytes"
+	"encoding/binary"
+	"errors"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -136,4 +140,42 @@ func TestTrunksLeaveFewerSocketsToConnections(t *testing.T) {
 		s.Close()
 	}
 	allows(7, "after these streams")
+}
+
+// The session reads nothing more, as its client does not read.
+func TestTrunkThatIgnoresItsWindowsIsEnded(t *testing.T) {
+	srv := start(t, testConfig())
+	expect(t, dial(t, srv), "set k 0 0 900000\r\n"+strings.Repeat("v", 900_000)+"\r\n", "STORED\r\n")
+	c := dial(t, srv)
+	expect(t, c, protocol.TrunkCommand, protocol.TrunkResponse)
+	expect(t, c, "M0123456789abcdef", "M")
+	gets := strings.Repeat("get k\r\n", 4000)
+	frame := binary.BigEndian.AppendUint16(make([]byte, 8), uint16(len(gets))) // for the stream 0, without credit
+	frame = append(frame, "\x00\x00"+gets...)
+	_, _ = c.Write(bytes.Repeat(frame, 100)) // the trunk may end before
+	if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Error("the trunk is still open")
+	}
+	attunetest.Eventually(t, "the memory is free", func() bool { return srv.env.Budget.Allowances.Used() == 0 })
+}
+
+// Otherwise a large value would take a round trip for each small window.
+func TestUploadIsAskedForWhenNoAllowanceIsLeft(t *testing.T) {
+	srv := start(t, testConfig())
+	srv.env.Budget.Allowances.SetLimit(0)
+	lane := dial(t, srv)
+	expect(t, lane, protocol.TrunkCommand, protocol.TrunkResponse)
+	expect(t, lane, "M0123456789abcdef", "M")
+	const line, expectsFlag = "set k 0 0 900000\r\n", 1 << 4
+	frame := binary.BigEndian.AppendUint16(make([]byte, 8), uint16(len(line)))
+	expect(t, lane, string(frame)+"\x00\x00"+line, "")
+	var header [12]byte
+	for header[11]&expectsFlag == 0 {
+		if _, err := io.ReadFull(lane, header[:]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if until := binary.BigEndian.Uint32(header[4:]); until < 900_000 {
+		t.Errorf("the controller asks for the input up to %d", until)
+	}
 }

@@ -20,6 +20,9 @@ func (s *session) beginUpload(r *protocol.Request, head []byte) {
 	s.big = budget.Uncleared(size)
 	s.bigFilled = copy(s.big, head)
 	s.start, s.unread, s.uploaded = s.end, false, true
+	if s.client.stream != nil && r.Kind == protocol.Op { // only then does the budget count the memory
+		s.client.stream.Expect(size - s.bigFilled)
+	}
 }
 
 // continueUpload completes the command if its whole data block has arrived, and reports whether it has.

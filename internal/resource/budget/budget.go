@@ -40,6 +40,9 @@ type Budget struct {
 	Windows Account
 	// Loans counts the part of Replies that the ledgers of loans to proxies take, so Each omits it, too.
 	Loans Account
+	// Allowances counts the input that proxies have been allowed to send on their trunks, until it is read. Replies counts the
+	// part that has arrived, so Each omits it, too. It is separate so that unread replies slow no write.
+	Allowances Account
 
 	// Spill takes the data of transfers and listings that does not fit in memory.
 	Spill spill.File
@@ -93,6 +96,7 @@ func (b *Budget) Resize(memoryLimit int64) {
 	b.Uploads.SetLimit(writes / 4)
 	b.Replies.SetLimit(unit / 4)
 	b.Loans.SetLimit(b.Replies.Limit() / 2)
+	b.Allowances.SetLimit(b.Replies.Limit())
 	b.Log.SetLimit(writes / 4 * 3)
 	b.Windows.SetLimit(b.Log.Limit() / 4)
 	b.Peers.SetLimit(basePeers + writes/2)

@@ -6,7 +6,8 @@
 //	lane.go       one connection of a trunk: its queue, when that is sent, and its receiver
 //	frame.go      the format of frames
 //	stream.go     reads, writes and flow control; input.go: unread bytes; deadline.go: timeouts
-//	socket*.go    the socket beneath a lane
+//	allowance.go  what the side that has dialed may send beyond its windows
+//	socket*.go    the socket beneath a lane; reader.go: its buffer
 //
 // A trunk begins with the stream 0, and ends with its last stream. Only the side that has dialed opens further ones.
 //
@@ -20,7 +21,12 @@
 // # Flow control
 //
 // A stream may have a window of bytes outstanding. The other side gives credit for those that it has read. So the lanes are always
-// read, and a stream whose reader stalls delays no other. Unread input beyond the small window counts against a [Memory]. The other
-// side is told to keep all streams to the medium window once half of that is used, and to the small one while all is.
+// read, and a stream whose reader stalls delays no other. Unread input beyond the small window counts against a [Memory].
 // A reader that has its own memory for a large message can ask for all of it: see [Stream.Expect].
+//
+// The side that has dialed trusts the other. It offers wide windows, medium ones once half of its memory is used, and small ones while all is.
+//
+// The side that has accepted has many trunks, and anybody may open one. So it offers only small windows, and grants each trunk an
+// allowance from reserved memory, which any of its streams may spend beyond its window. A stream that wants more asks for it with its
+// data. Idle trunks return their allowances when memory gets short. A trunk that sends more than all this permits is ended.
 package mux

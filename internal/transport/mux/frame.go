@@ -7,7 +7,7 @@ import (
 
 // A frame is a header and data. The numbers are big endian:
 //
-//	stream u32 | credit u32 | size u16 | flags u16 | size bytes of data
+//	stream u32 | credit u32 | size u16 | allowance u8 | flags u8 | size bytes of data
 
 const (
 	headerSize = 12
@@ -16,7 +16,7 @@ const (
 )
 
 // flags are those of a frame. Unknown ones are ignored.
-type flags uint16
+type flags uint8
 
 const (
 	opens       flags = 1 << iota // it is the first frame of its stream
@@ -24,6 +24,9 @@ const (
 	lacksMemory                   // its sender offers small windows; this counts only on the main lane
 	hasMemory                     // it offers wide ones; likewise
 	expects                       // its credit is none, but the position up to which its sender will read: see Stream.Expect
+	borrows                       // its data is paid from the allowance
+	asks                          // its sender has use for a further allowance
+	recalls                       // its sender wants the allowance back, unless that is in use
 )
 
 // offerOf returns the flag for the windows that memory allows, or none for medium ones.
@@ -54,7 +57,9 @@ type header struct {
 	stream uint32
 	credit uint32 // how many further bytes of the stream the sender has read
 	size   uint16
-	flags  flags
+	// allowance is in units of allowanceUnit. The side that has accepted the trunk grants so much, and the other one returns it.
+	allowance uint8
+	flags     flags
 }
 
 func (h header) has(f flags) bool { return h.flags&f != 0 }
@@ -63,14 +68,14 @@ func (h header) appendTo(b []byte) []byte {
 	b = binary.BigEndian.AppendUint32(b, h.stream)
 	b = binary.BigEndian.AppendUint32(b, h.credit)
 	b = binary.BigEndian.AppendUint16(b, h.size)
-	return binary.BigEndian.AppendUint16(b, uint16(h.flags))
+	return append(b, h.allowance, byte(h.flags))
 }
 
 // parseHeader parses the first headerSize bytes of b.
 func parseHeader(b []byte) (header, error) {
 	h := header{
 		stream: binary.BigEndian.Uint32(b), credit: binary.BigEndian.Uint32(b[4:]),
-		size: binary.BigEndian.Uint16(b[8:]), flags: flags(binary.BigEndian.Uint16(b[10:])),
+		size: binary.BigEndian.Uint16(b[8:]), allowance: b[10], flags: flags(b[11]),
 	}
 	if h.size > maxData {
 		return h, errFrame

@@ -35,7 +35,7 @@ func Dial(ctx context.Context, conn Conn, memory Memory) (*Stream, error) {
 		return nil, err
 	}
 	t, first := newTrunk(conn, k, memory, nil)
-	t.main.start()
+	t.begin()
 	return first, nil
 }
 
@@ -108,12 +108,15 @@ func ReadHello(ctx context.Context, conn Conn) (Hello, error) {
 
 // Serve takes over the connection of h. If that begins a trunk, Serve returns when the trunk has ended, at the latest with ctx.
 // accept gets all of its streams. It must close them in the end, must not block, and may be called concurrently.
-func (a *Acceptor) Serve(ctx context.Context, h Hello, memory Memory, accept func(*Stream)) {
+//
+// memory counts the bytes that wait in the trunk. reserves counts the allowances, and so limits the input. It must count nothing else.
+func (a *Acceptor) Serve(ctx context.Context, h Hello, memory, reserves Memory, accept func(*Stream)) {
 	if h.role == bulkRole {
 		a.join(h)
 		return
 	}
 	t, first := newTrunk(h.conn, h.name.key, memory, accept)
+	t.lender.reserves = reserves
 	if !a.add(h.name, t) {
 		h.conn.Socket.Close()
 		return
@@ -121,7 +124,7 @@ func (a *Acceptor) Serve(ctx context.Context, h Hello, memory Memory, accept fun
 	defer a.remove(h.name)
 	defer context.AfterFunc(ctx, t.Abort)()
 	h.answer()
-	t.main.start()
+	t.begin()
 	accept(first)
 	t.Wait()
 }

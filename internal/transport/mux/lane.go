@@ -12,6 +12,10 @@ import (
 const (
 	// maxQueue is how many bytes may wait for a connection before the writes beyond the small window wait, too.
 	maxQueue = 128 << 10
+	// maxBacklog is how many bytes may wait for a connection besides the small windows: see awaitBacklogLocked.
+	maxBacklog = 16 * maxQueue
+	// These replace maxQueue and maxBacklog on the side that has accepted the trunk, while it lacks memory.
+	shortQueue, shortBacklog = fullBatch, shortQueue + maxData
 	// fullBatch is how many bytes a lane sends without waiting for further streams. Otherwise all pipelines would move as one
 	// batch, and each side would be idle while the other works on it.
 	fullBatch = 16 << 10
@@ -36,6 +40,8 @@ type lane struct {
 
 	// The mutex of the trunk guards the rest.
 	queue   *bytes.Buffer // frames that wait for the connection; nil if there are none
+	sending int           // the size of the frames that are being written
+	charged int           // how many of these and of the queued bytes the memory counts
 	frames  int           // how many have arrived or were queued since the last write
 	line    []*Stream     // those that wait for room in the queue; each gets one frame in its turn
 	changed sync.Cond     // the queue has got its first frame or was emptied, or the trunk has ended
@@ -53,7 +59,7 @@ func (l *lane) start() {
 func (l *lane) addHeaderLocked(h header) {
 	t := l.trunk
 	if l == t.main {
-		t.offer = offerOf(t.memory)
+		t.offer = t.termsLocked()
 		h.flags |= t.offer
 	}
 	if l.queue == nil {
@@ -75,6 +81,7 @@ func (l *lane) addDataLocked(segments [][]byte, n int) [][]byte {
 			segments = segments[1:]
 		}
 	}
+	l.chargeLocked()
 	if l.queue.Len() >= fullBatch {
 		l.makeDueLocked()
 	}
@@ -95,8 +102,37 @@ func (l *lane) queuedLocked() int {
 	return l.queue.Len()
 }
 
+// chargeLocked counts the output beyond a batch, on the side that has accepted the trunk. That has any number of trunks, and
+// cannot rely on their other sides to read.
+func (l *lane) chargeLocked() {
+	t, due := l.trunk, 0
+	if !t.hasDialed() && t.err == nil {
+		due = max(l.queuedLocked()+l.sending-fullBatch, 0)
+	}
+	if due != l.charged {
+		t.memory.Add(int64(due - l.charged))
+		l.charged = due
+	}
+}
+
+func (l *lane) lacksMemory() bool { return !l.trunk.hasDialed() && l.trunk.memory.Free() < 0 }
+
+func (l *lane) maxQueue() int {
+	if l.lacksMemory() {
+		return shortQueue
+	}
+	return maxQueue
+}
+
+func (l *lane) maxBacklog() int {
+	if l.lacksMemory() {
+		return shortBacklog
+	}
+	return maxBacklog
+}
+
 func (l *lane) hasRoomLocked(s *Stream) bool {
-	return l.queuedLocked() < maxQueue && (len(l.line) == 0 || l.line[0] == s)
+	return l.queuedLocked() < l.maxQueue() && (len(l.line) == 0 || l.line[0] == s)
 }
 
 func (l *lane) joinLineLocked(s *Stream) {
@@ -138,12 +174,15 @@ func (l *lane) takeDue() (frames *bytes.Buffer, err error) {
 	t := l.trunk
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	l.sending = 0
+	l.chargeLocked()
 	for !l.isDue && t.err == nil {
 		l.due.Wait()
 	}
 	if t.err != nil {
 		return nil, t.err
 	}
+	l.sending = l.queue.Len()
 	frames, l.queue, l.frames, l.isDue = l.queue, nil, 0, false
 	l.wakeLineLocked()
 	l.changed.Broadcast()
@@ -194,8 +233,8 @@ func (l *lane) gather() {
 
 // receive passes frames to their streams until the connection fails.
 func (l *lane) receive() error {
-	for in := l.conn.reader(l.readSize()); ; {
-		frame, err := in.Peek(headerSize)
+	for in := l.conn.reader(); ; {
+		frame, err := in.peek(headerSize)
 		if err != nil {
 			return err
 		}
@@ -203,7 +242,7 @@ func (l *lane) receive() error {
 		if err != nil {
 			return err
 		}
-		frame, err = in.Peek(headerSize + int(h.size))
+		frame, err = in.peek(headerSize + int(h.size))
 		if err != nil {
 			return err
 		}
@@ -214,14 +253,6 @@ func (l *lane) receive() error {
 		if opened != nil {
 			l.trunk.accept(opened)
 		}
-		_, _ = in.Discard(len(frame)) // it is buffered
+		in.discard(len(frame))
 	}
-}
-
-// readSize returns how many bytes one system call may read.
-func (l *lane) readSize() int {
-	if l == l.trunk.main {
-		return headerSize + maxData
-	}
-	return maxQueue
 }

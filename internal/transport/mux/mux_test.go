@@ -50,6 +50,7 @@ type pair struct {
 	acceptor   Acceptor
 	serve      func(*Stream)
 	near, far  account
+	reserves   account      // of the far side
 	main, bulk atomic.Int64 // the nanoseconds for a byte on each lane
 	served     sync.WaitGroup
 }
@@ -66,9 +67,14 @@ func play(t *testing.T, serve func(*Stream), test func(*pair)) {
 }
 
 func playOnOneLane(t *testing.T, serve func(*Stream), test func(*pair)) {
+	playWith(t, 1<<30, serve, test)
+}
+
+// playWith is playOnOneLane with a limit for the allowances.
+func playWith(t *testing.T, reserves int64, serve func(*Stream), test func(*pair)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &pair{t: t, serve: serve}
-		p.near.limit, p.far.limit = 1<<30, 1<<30
+		p.near.limit, p.far.limit, p.reserves.limit = 1<<30, 1<<30, reserves
 		first, err := Dial(t.Context(), p.connect(&p.acceptor, &p.main), &p.near)
 		if err != nil {
 			t.Fatal(err)
@@ -78,7 +84,7 @@ func playOnOneLane(t *testing.T, serve func(*Stream), test func(*pair)) {
 			p.trunk.Abort()
 			p.trunk.Wait()
 			p.served.Wait()
-			if near, far := p.near.used.Load(), p.far.used.Load(); near != 0 || far != 0 {
+			if near, far := p.near.used.Load(), p.far.used.Load()+p.reserves.used.Load(); near != 0 || far != 0 {
 				t.Errorf("%d and %d bytes were not returned", near, far)
 			}
 		})
@@ -91,7 +97,7 @@ func (p *pair) connect(to *Acceptor, perByte *atomic.Int64) Conn {
 	p.served.Go(func() {
 		hello, err := ReadHello(context.Background(), connOf(&wire{Conn: far, perByte: perByte}))
 		if err == nil {
-			to.Serve(context.Background(), hello, &p.far, p.accept)
+			to.Serve(context.Background(), hello, &p.far, &p.reserves, p.accept)
 		}
 	})
 	return connOf(&wire{Conn: near, perByte: perByte})
@@ -141,10 +147,11 @@ func (p *pair) exchange(s *Stream, size, piece int) time.Duration {
 
 func TestStreamsKeepTheirBytesInOrder(t *testing.T) {
 	for name, prepare := range map[string]func(*pair){
-		"slow main lane": func(p *pair) { p.main.Store(100) },
-		"slow bulk lane": func(p *pair) { p.bulk.Store(100) },
-		"lack of memory": func(p *pair) { p.near.Add(p.near.limit - mediumWindow); p.far.Add(p.far.limit - mediumWindow) },
-		"numbers wrap":   func(p *pair) { p.trunk.last = 1<<32 - 10 },
+		"slow main lane":  func(p *pair) { p.main.Store(100) },
+		"slow bulk lane":  func(p *pair) { p.bulk.Store(100) },
+		"lack of memory":  func(p *pair) { p.near.Add(p.near.limit - mediumWindow); p.far.Add(p.far.limit - mediumWindow) },
+		"scarce reserves": func(p *pair) { p.reserves.limit = p.reserves.used.Load() + mediumWindow },
+		"numbers wrap":    func(p *pair) { p.trunk.last = 1<<32 - 10 },
 	} {
 		for _, run := range []func(*testing.T, func(*Stream), func(*pair)){play, playOnOneLane} {
 			t.Run(name, func(t *testing.T) {
@@ -177,20 +184,19 @@ func (p *pair) stall(s *Stream) {
 }
 
 func TestStalledReadersStayWithinTheMemoryAndDelayNoOther(t *testing.T) {
-	play(t, func(s *Stream) {
+	playWith(t, 4*mediumWindow, func(s *Stream) {
 		time.Sleep(time.Hour)
 	}, func(p *pair) {
-		p.far.limit = 4 * mediumWindow
-		p.bulk.Store(1)
+		synctest.Wait() // until the allowance has arrived
+		p.main.Store(1)
 		var all sync.WaitGroup
 		for range 100 {
 			s := p.open()
 			all.Go(func() { p.stall(s) })
 		}
 		all.Wait()
-		const inTransit = 3 * (maxQueue + maxData)
-		if used := p.far.used.Load(); used < p.far.limit || used > p.far.limit+inTransit {
-			p.t.Errorf("the streams hold %d bytes, with a limit of %d", used, p.far.limit)
+		if used := p.far.used.Load(); used == 0 || used > p.reserves.limit/2 {
+			p.t.Errorf("the streams hold %d bytes, with a limit of %d", used, p.reserves.limit)
 		}
 		if took := p.exchange(p.first, 1<<20, 1<<20); took > 10*time.Millisecond {
 			p.t.Errorf("another stream takes %v", took)
@@ -200,27 +206,27 @@ func TestStalledReadersStayWithinTheMemoryAndDelayNoOther(t *testing.T) {
 
 func TestWindowsShrinkAsTheMemoryFills(t *testing.T) {
 	for percent, want := range map[int64]int{0: wideWindow, 60: mediumWindow, 110: smallWindow} {
-		play(t, func(*Stream) { time.Sleep(time.Hour) }, func(p *pair) {
-			used := p.far.limit * percent / 100
-			p.far.Add(used)
-			defer p.far.Add(-used)
-			p.exchange(p.first, 1, 1)
-			if n, _ := p.open().WriteUnlessStalled([][]byte{make([]byte, 2*wideWindow)}, time.Second); n != want {
-				p.t.Errorf("with %d %% of the memory used, a stream sends %d bytes ahead, want %d", percent, n, want)
+		play(t, func(s *Stream) {
+			if n, _ := s.WriteUnlessStalled([][]byte{make([]byte, 2*wideWindow)}, time.Second); n != want {
+				t.Errorf("with %d %% of the memory used, a stream sends %d bytes ahead, want %d", percent, n, want)
 			}
+		}, func(p *pair) {
+			used := p.near.limit * percent / 100
+			p.near.Add(used)
+			defer p.near.Add(-used)
+			_, _ = p.open().Write([]byte("x"))
+			time.Sleep(2 * time.Second)
 		})
 	}
 }
 
 func TestExpectedBytesExceedASmallWindow(t *testing.T) {
 	for size, want := range map[int]int{100: smallWindow, 100_000: 100_000 + smallWindow, 2 * wideWindow: wideWindow} {
-		play(t, func(s *Stream) {
+		playWith(t, 0, func(s *Stream) {
 			_, _ = s.Read(make([]byte, 1))
 			s.Expect(size)
 			time.Sleep(time.Hour)
 		}, func(p *pair) {
-			p.far.Add(2 * p.far.limit)
-			defer p.far.Add(-2 * p.far.limit)
 			p.exchange(p.first, 1, 1)
 			n, _ := p.open().WriteUnlessStalled([][]byte{make([]byte, 3*wideWindow)}, time.Second)
 			if n != want && n != want+1 { // one byte was read
@@ -233,25 +239,22 @@ func TestExpectedBytesExceedASmallWindow(t *testing.T) {
 func TestOnlyAReaderThatDoesNotReadStallsAWrite(t *testing.T) {
 	for _, reads := range []bool{false, true} {
 		play(t, func(s *Stream) {
-			if reads {
-				_, _ = io.Copy(io.Discard, s)
+			_, err := s.WriteUnlessStalled([][]byte{make([]byte, 2*mediumWindow)}, 100*time.Millisecond)
+			if errors.Is(err, ErrStalled) == reads {
+				t.Errorf("the other side reads: %t, but the write gets %v", reads, err)
 			}
-			time.Sleep(time.Hour)
 		}, func(p *pair) {
 			p.bulk.Store(hundredMbit)
-			p.far.Add(p.far.limit / 2)
-			defer p.far.Add(-p.far.limit / 2)
-			var all sync.WaitGroup
+			p.near.Add(p.near.limit / 2)
+			defer p.near.Add(-p.near.limit / 2)
 			for range 100 { // a turn comes every 260 ms
 				s := p.open()
-				all.Go(func() {
-					_, err := s.WriteUnlessStalled([][]byte{make([]byte, 2*mediumWindow)}, 100*time.Millisecond)
-					if errors.Is(err, ErrStalled) == reads {
-						p.t.Errorf("the other side reads: %t, but the write gets %v", reads, err)
-					}
-				})
+				_, _ = s.Write([]byte("x"))
+				if reads {
+					go io.Copy(io.Discard, s)
+				}
 			}
-			all.Wait()
+			time.Sleep(time.Minute)
 		})
 	}
 }
@@ -384,6 +387,7 @@ func TestShortStreamsDoNotKeepATrunkThatHasHadNone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		trunk, first := newTrunk(connOf(far), key{}, &account{}, func(s *Stream) { s.Close() })
+		trunk.lender.reserves = &account{}
 		trunk.main.start()
 		go io.Copy(io.Discard, near)
 		first.Close()
@@ -417,7 +421,7 @@ func frame(h header) []byte { return append(h.appendTo(nil), make([]byte, h.size
 // receiveAll gives input to a trunk whose other side reads nothing, and returns that trunk when it has ended.
 func receiveAll(t *testing.T, input []byte, serve func(*Stream)) *Trunk {
 	near, far := net.Pipe()
-	memory := account{limit: mediumWindow}
+	memory, reserves := account{limit: mediumWindow}, account{limit: 2 * mediumWindow}
 	var all sync.WaitGroup
 	accept := func(s *Stream) {
 		all.Go(func() {
@@ -426,15 +430,19 @@ func receiveAll(t *testing.T, input []byte, serve func(*Stream)) *Trunk {
 		})
 	}
 	trunk, first := newTrunk(connOf(far), key{}, &memory, accept)
+	trunk.lender.reserves = &reserves
 	trunk.main.start()
 	near.SetDeadline(time.Now().Add(time.Second))
 	_, _ = near.Write(input) // the trunk may end before
 	time.Sleep(time.Second)
+	if reserves.Free() < 0 {
+		t.Errorf("the reserves are exceeded by %d bytes", -reserves.Free())
+	}
 	near.Close()
 	trunk.Wait()
 	first.Close()
 	all.Wait()
-	if used := memory.used.Load(); used != 0 {
+	if used := memory.used.Load() + reserves.used.Load(); used != 0 {
 		t.Errorf("%d bytes were not returned", used)
 	}
 	return trunk
@@ -442,10 +450,9 @@ func receiveAll(t *testing.T, input []byte, serve func(*Stream)) *Trunk {
 
 func TestInvalidFramesEndTheTrunk(t *testing.T) {
 	for name, frames := range map[string][]byte{
-		"beyond the window": bytes.Repeat(frame(header{size: maxData}), wideWindow/maxData+1),
-		"too large":         frame(header{size: maxData + 1}),
-		"unearned credit":   frame(header{credit: 1}),
-		"opened twice":      frame(header{flags: opens}),
+		"too large":       frame(header{size: maxData + 1}),
+		"unearned credit": frame(header{credit: 1}),
+		"opened twice":    frame(header{flags: opens}),
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			if trunk := receiveAll(t, frames, echo); trunk.err != errFrame {
@@ -466,6 +473,7 @@ func TestSideThatDoesNotReadCannotFillTheQueue(t *testing.T) {
 			_, _ = s.Write(make([]byte, 1000))
 			s.Close()
 		})
+		trunk.lender.reserves = &account{}
 		trunk.main.start()
 		near.SetDeadline(time.Now().Add(time.Second))
 		if n, err := near.Write(input); err == nil {
@@ -482,6 +490,7 @@ func FuzzFrames(f *testing.F) {
 	f.Add(append(opening, frame(header{stream: 1, credit: 10, size: 3, flags: ends | lacksMemory})...), uint8(1))
 	f.Add(append(frame(header{size: 5000}), opening...), uint8(60))
 	f.Add(frame(header{flags: ends}), uint8(2))
+	f.Add(append(frame(header{flags: asks}), frame(header{size: 20_000, allowance: 1, flags: borrows})...), uint8(30))
 	f.Add(append(opening, frame(header{stream: 1, credit: 1 << 31, size: 3, flags: expects})...), uint8(1))
 	f.Fuzz(func(t *testing.T, input []byte, repeats uint8) {
 		synctest.Test(t, func(t *testing.T) { receiveAll(t, bytes.Repeat(input, int(repeats)), echo) })

@@ -1,10 +1,10 @@
 package mux
 
 import (
-	"bufio"
 	"bytes"
 	"net"
 	"sync"
+	"sync/atomic"
 
 	"github.com/attunekv/attune/internal/transport/rawio"
 )
@@ -18,8 +18,9 @@ type Conn struct {
 // Socket lies beneath a lane. TLS reads and writes each record of 16 KiB by itself, so a Socket joins these calls.
 type Socket struct {
 	net.Conn
-	plain net.Conn
-	ahead *bufio.Reader // nil unless it is beneath the TLS of a lane
+	plain     net.Conn
+	ahead     *reader     // nil unless it is beneath the TLS of a lane
+	isReading atomic.Bool // its reader waits for the network, and so has passed on all earlier input
 
 	// TLS may also write while it reads, so mu guards the rest, and is held for writes.
 	mu      sync.Mutex
@@ -34,6 +35,8 @@ func NewSocket(plain net.Conn) *Socket {
 
 // Read implements [net.Conn].
 func (s *Socket) Read(b []byte) (int, error) {
+	s.isReading.Store(true)
+	defer s.isReading.Store(false)
 	if s.ahead != nil {
 		return s.ahead.Read(b)
 	}
@@ -68,13 +71,12 @@ func (s *Socket) flush() error {
 
 func (c Conn) hasTLS() bool { return c.Conn != net.Conn(c.Socket) }
 
-// reader returns a reader of c that takes up to size bytes with one system call.
-func (c Conn) reader(size int) *bufio.Reader {
+// reader returns a reader of c that makes few system calls.
+func (c Conn) reader() *reader {
 	if c.hasTLS() {
-		c.Socket.ahead = bufio.NewReaderSize(c.Socket.Conn, size)
-		size = 2 * maxData
+		c.Socket.ahead = &reader{from: c.Socket.Conn}
 	}
-	return bufio.NewReaderSize(c.Conn, size)
+	return &reader{from: c.Conn}
 }
 
 // write writes frames with few system calls.

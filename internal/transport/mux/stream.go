@@ -37,13 +37,15 @@ type Stream struct {
 	isInLine    bool  // it is in the line of that lane
 	outstanding int   // how many bytes were sent, and have not been credited
 	in          input
+	borrowed    int   // how many bytes of the input the reserves count
 	owed        int   // how many bytes were read since credit was last given
 	err         error // why no further input arrives, and no output is taken
 
 	// These are positions in the output and in the input. They wrap around.
 	sent, read uint32
-	expected   uint32 // up to where this side has last said that it will read
-	awaited    int    // how many further bytes the other side has said that it will read
+
+	expecting int // how many further bytes may arrive, as this side has said that it will read them
+	awaited   int // how many further bytes the other side has said that it will read
 
 	reading, writing deadline
 	stalling         deadline // for the present wait of WriteUnlessStalled
@@ -80,11 +82,11 @@ func (s *Stream) Expect(n int) {
 	t := s.trunk
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	until := s.read + uint32(n) + smallWindow // or the end of a response would wait for credit
+	ahead := n + smallWindow // or the end of a response would wait for credit
 	fitsWindow := min(s.owed+n, wideWindow) <= t.offer.window()
-	if !fitsWindow && until != s.expected && s.err == nil {
-		s.expected = until
-		t.main.addHeaderLocked(header{stream: s.id, credit: until, flags: expects})
+	if !fitsWindow && ahead-s.in.size > s.expecting && s.err == nil {
+		s.expecting = ahead - s.in.size
+		t.main.addHeaderLocked(header{stream: s.id, credit: s.read + uint32(ahead), flags: expects})
 	}
 }
 
@@ -100,6 +102,11 @@ func (s *Stream) chargeLocked(before int) {
 	change := max(s.in.size, smallWindow) - max(before, smallWindow)
 	if change != 0 {
 		s.trunk.memory.Add(int64(change))
+	}
+	if s.borrowed > s.in.size {
+		s.trunk.lender.release(s.borrowed - s.in.size)
+		s.borrowed = s.in.size
+		s.trunk.grantLocked() // so that the next large write need not ask first
 	}
 }
 
@@ -123,7 +130,7 @@ func (s *Stream) WriteUnlessStalled(segments [][]byte, patience time.Duration) (
 		if err != nil {
 			return wrote, err
 		}
-		s.beginFrameLocked(s.lane, n, 0)
+		s.beginFrameLocked(s.lane, n, s.payLocked(n, size-wrote))
 		segments = s.lane.addDataLocked(segments, n)
 		s.outstanding += n
 		s.sent += uint32(n)
@@ -133,13 +140,36 @@ func (s *Stream) WriteUnlessStalled(segments [][]byte, patience time.Duration) (
 	return wrote, nil
 }
 
+// payLocked pays for a frame of n bytes, of a write that has so many left. It returns the flags that say so.
+func (s *Stream) payLocked(n, left int) (f flags) {
+	t, room := s.trunk, s.windowLocked()-s.outstanding
+	if n > room {
+		t.borrower.unused -= n
+		f |= borrows
+	}
+	if left >= room && t.hasDialed() {
+		t.borrower.neededAt = time.Now()
+		f |= asks
+	}
+	return f
+}
+
+// roomLocked returns how many bytes s may send now: the rest of its window, and after that the allowance of the trunk.
+func (s *Stream) roomLocked() int {
+	room := s.windowLocked() - s.outstanding
+	if room > 0 || s.isOnSmallLaneLocked() {
+		return room
+	}
+	return min(s.trunk.borrower.unused, wideWindow-s.outstanding)
+}
+
 // awaitRoomLocked returns how many bytes the next frame may have, of a write that has so many left. It sets the lane for that frame.
 func (s *Stream) awaitRoomLocked(left int, patience time.Duration) (int, error) {
 	defer func() { s.lane.leaveLineLocked(s) }()
 	defer s.setLocked(&s.stalling, time.Time{})
 	for {
 		s.chooseLaneLocked(left)
-		n := min(left, maxData, s.windowLocked()-s.outstanding)
+		n := min(left, maxData, s.roomLocked())
 		switch {
 		case s.err != nil:
 			return 0, s.err
@@ -175,12 +205,14 @@ func (s *Stream) chooseLaneLocked(size int) {
 	}
 }
 
+// isOnSmallLaneLocked reports whether s is on the main lane, although there is another for large writes.
+func (s *Stream) isOnSmallLaneLocked() bool { return s.lane == s.trunk.main && s.trunk.bulk != nil }
+
 func (s *Stream) windowLocked() int {
-	t := s.trunk
-	if s.lane == t.main && t.bulk != nil {
+	if s.isOnSmallLaneLocked() {
 		return smallWindow
 	}
-	return min(max(t.peerOffer.window(), s.outstanding+s.awaited), wideWindow)
+	return min(max(s.trunk.peerOffer.window(), s.outstanding+s.awaited), wideWindow)
 }
 
 // beginFrameLocked queues the header of a frame with size bytes of data. The frame also gives the credit that is owed.
@@ -201,6 +233,12 @@ func (s *Stream) receiveLocked(h header, data []byte) error {
 	if h.credit > uint32(s.outstanding) || s.in.size+s.owed+len(data) > wideWindow {
 		return errFrame
 	}
+	if !s.trunk.hasDialed() && !h.has(borrows) {
+		if err := s.admitLocked(len(data)); err != nil {
+			return err
+		}
+	}
+	s.expecting = max(s.expecting-len(data), 0)
 	s.outstanding -= int(h.credit)
 	before := s.in.size
 	s.in.add(data)
@@ -218,12 +256,16 @@ func (s *Stream) Close() error {
 		s.beginFrameLocked(s.lane, 0, ends)
 	}
 	s.endLocked(net.ErrClosed)
-	before := s.in.size
-	s.in = input{}
-	s.chargeLocked(before)
+	s.dropInputLocked()
 	s.setLocked(&s.reading, time.Time{})
 	s.setLocked(&s.writing, time.Time{})
 	return nil
+}
+
+func (s *Stream) dropInputLocked() {
+	before := s.in.size
+	s.in = input{}
+	s.chargeLocked(before)
 }
 
 // endLocked removes s from its trunk, unless that is done.

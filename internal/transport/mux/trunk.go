@@ -11,11 +11,9 @@ const (
 	// lastWait is how long the side that has accepted a trunk waits for the other to end it, once it has no stream. If it closed
 	// the connections at once, their last frames could be lost.
 	lastWait = time.Second
-	// maxBacklog is how many bytes may wait for a connection besides the small windows: see awaitBacklogLocked.
-	maxBacklog = 16 * maxQueue
 )
 
-// Memory counts unread input. Its methods may be called concurrently.
+// Memory counts bytes against a limit. Its methods may be called concurrently.
 type Memory interface {
 	// Add counts bytes, even beyond the limit. A negative number releases bytes.
 	Add(bytes int64)
@@ -42,6 +40,9 @@ type Trunk struct {
 
 	// These offer windows, as the last frames on the main lane have done.
 	offer, peerOffer flags
+
+	lender   lender   // only on the side that has accepted
+	borrower borrower // only on the side that has dialed
 }
 
 // newTrunk returns a trunk whose main lane is yet to be started, and its first stream.
@@ -53,6 +54,30 @@ func newTrunk(conn Conn, k key, memory Memory, accept func(*Stream)) (*Trunk, *S
 	first := t.addLocked(0)
 	first.isKnown = true
 	return t, first
+}
+
+// begin starts the main lane. Its first frame tells the other side of the windows, or asks it for an allowance.
+func (t *Trunk) begin() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var first header
+	if t.hasDialed() {
+		first.flags = asks
+		t.peerOffer = lacksMemory // until the other side says more
+	}
+	t.main.addHeaderLocked(first)
+	t.main.start()
+}
+
+// termsLocked returns the flags for a frame on the main lane.
+func (t *Trunk) termsLocked() flags {
+	switch {
+	case t.hasDialed():
+		return offerOf(t.memory)
+	case t.lender.isShort():
+		return lacksMemory | recalls
+	}
+	return lacksMemory
 }
 
 func (t *Trunk) hasDialed() bool { return t.accept == nil }
@@ -136,6 +161,20 @@ func (t *Trunk) Arrived() uint64 {
 	return t.arrived
 }
 
+// IsBehind reports whether a lane has input that has not reached its streams yet. hasInput must tell whether a socket, as it was
+// passed to [NewSocket], has any.
+func (t *Trunk) IsBehind(hasInput func(net.Conn) bool) bool {
+	t.mu.Lock()
+	lanes := t.lanesLocked()
+	t.mu.Unlock()
+	for _, l := range lanes {
+		if hasInput(l.conn.Socket.plain) || !l.conn.Socket.isReading.Load() { // in the order in which input moves
+			return true
+		}
+	}
+	return false
+}
+
 // Abort ends the trunk and all of its streams. It drops the frames that are not sent yet, and has closed the sockets when it returns.
 func (t *Trunk) Abort() { t.fail(net.ErrClosed) }
 
@@ -158,8 +197,12 @@ func (t *Trunk) end(why error) []*lane {
 	for _, s := range t.streams {
 		s.endLocked(why)
 	}
+	if !t.hasDialed() {
+		t.lender.end()
+	}
 	lanes := t.lanesLocked()
 	for _, l := range lanes {
+		l.chargeLocked()
 		l.changed.Broadcast()
 		l.due.Signal()
 	}
@@ -179,10 +222,40 @@ func (t *Trunk) deliver(from *lane, h header, data []byte) (opened *Stream, err 
 	if from == t.main {
 		t.peerOffer = h.flags
 	}
-	s := t.streams[h.stream]
-	switch {
-	case t.err != nil:
+	if t.err != nil {
 		return nil, t.err
+	}
+	borrowed, err := t.settleLocked(h)
+	if err != nil {
+		return nil, err
+	}
+	s, err := t.streamOfLocked(h)
+	if s == nil {
+		t.lender.release(borrowed)
+		return nil, err
+	}
+	s.borrowed += borrowed
+	if err := s.receiveLocked(h, data); err != nil {
+		if h.has(opens) { // nobody else knows of it
+			s.dropInputLocked()
+		}
+		return nil, err
+	}
+	if h.has(ends) {
+		s.endLocked(io.EOF)
+	} else if s.in.size > smallWindow && t.termsLocked().window() < t.offer.window() {
+		s.creditLocked(0) // any frame on the main lane says so
+	}
+	if h.has(opens) {
+		return s, nil
+	}
+	return nil, nil
+}
+
+// streamOfLocked returns the stream of a frame, which may open it. It returns nil if the frame is to be dropped.
+func (t *Trunk) streamOfLocked(h header) (*Stream, error) {
+	s := t.streams[h.stream] // nil if this side has closed it
+	switch {
 	case h.has(opens) && (s != nil || t.hasDialed()):
 		return nil, errFrame
 	case h.has(opens) && len(t.streams) == 0: // the trunk is about to end, and no stream may put that off
@@ -190,25 +263,15 @@ func (t *Trunk) deliver(from *lane, h header, data []byte) (opened *Stream, err 
 		return nil, nil
 	case h.has(opens):
 		s = t.addLocked(h.stream)
-		s.isKnown, opened = true, s
-	case s == nil: // this side has closed it
-		return nil, nil
+		s.isKnown = true
 	}
-	if err := s.receiveLocked(h, data); err != nil {
-		return nil, err
-	}
-	if h.has(ends) {
-		s.endLocked(io.EOF)
-	} else if s.in.size > smallWindow && offerOf(t.memory).window() < t.offer.window() {
-		s.creditLocked(0) // any frame on the main lane says so
-	}
-	return opened, nil
+	return s, nil
 }
 
 // awaitBacklogLocked waits while a lane has more in its queue than the streams account for. Otherwise a side that sends and does not
 // read could fill the queue without limit, by ever new streams or by credit for bytes that it has not got.
 func (t *Trunk) awaitBacklogLocked(l *lane) {
-	for l != nil && l.queuedLocked() > maxBacklog+len(t.streams)*smallWindow && t.err == nil {
+	for l != nil && l.queuedLocked() > l.maxBacklog()+len(t.streams)*smallWindow && t.err == nil {
 		l.changed.Wait()
 	}
 }
