@@ -323,8 +323,15 @@ func TestPipesOfAnUnusedLoginAreClosed(t *testing.T) {
 func TestPipeWithoutAnswersEnds(t *testing.T) {
 	play(t, func(s *stage, f *fake) {
 		s.lend(f, time.Minute)
-		for range 2 {
+		for range 2 { // the proxy may have been stalled, with the answer in its socket
 			time.Sleep(longestSilence + lease)
+			s.expectHit("without an answer", s.cache.Now(), false)
+		}
+		if f.pipe.HasEnded() {
+			t.Error("the pipe has ended at the first look")
+		}
+		for range longestSilence / lease {
+			time.Sleep(lease)
 			s.expectHit("without an answer", s.cache.Now(), false)
 		}
 		synctest.Wait()

@@ -30,6 +30,7 @@ type Scope struct {
 	ctx     context.Context
 	close   context.CancelFunc
 	wasUsed atomic.Bool
+	renewAt atomic.Int64 // when the subleases are looked at again
 
 	mu      sync.Mutex // guards the rest
 	feeds   map[Lender]*feed
@@ -57,6 +58,9 @@ func (s *Scope) Get(key []byte, now time.Duration) (it loan.Item, ok bool) {
 	id := maphash.Bytes(s.seed, key)
 	e, _ := s.cache.copies.GetIfPresent(id)
 	if e != nil && now < e.ends && e.from.feed.scope == s && bytes.Equal(e.key, key) && !e.from.isVoid.Load() {
+		if e.from.noteRead(now) || s.claimRenewal(now) {
+			s.renew(now)
+		}
 		return e.item, e.from.covers(now) && e.received < now
 	}
 	span, isWanted := s.cache.demand.note(id, now)
@@ -64,6 +68,22 @@ func (s *Scope) Get(key []byte, now time.Duration) (it loan.Item, ok bool) {
 		s.send(&loan.Message{Kind: loan.Want, ID: id, Key: key, Asked: now, Quiet: span - 2*gather}, nil)
 	}
 	return loan.Item{}, false
+}
+
+// claimRenewal reports whether it is the caller's turn to call renew.
+func (s *Scope) claimRenewal(now time.Duration) bool {
+	due := s.renewAt.Load()
+	return int64(now) >= due && s.renewAt.CompareAndSwap(due, int64(now+renewPause/2))
+}
+
+// renew asks for the subleases that are due, of all shards in use. A page spreads its keys over the shards, so a sublease that only
+// the reads of its own shard renewed would mostly arrive after the last of them.
+func (s *Scope) renew(now time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.feeds {
+		f.renew(now)
+	}
 }
 
 // send sends a Want to the controller that was asked last. If from is not nil, that one has answered Elsewhere. It returns
