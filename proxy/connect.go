@@ -69,10 +69,11 @@ func (s *session) openAtOnce(a *attempt) *link {
 func (s *session) open(a attempt) (*link, error) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
-	began := time.Now()
+	watch := stopwatch{last: time.Now()}
 	var check func()
 	check = func() {
-		if a.StopsGreeting(time.Since(began), time.Now()) != nil {
+		now := time.Now()
+		if a.StopsGreeting(watch.waited(now), now) != nil {
 			cancel()
 		} else if ctx.Err() == nil {
 			time.AfterFunc(checkEvery, check)

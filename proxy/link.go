@@ -13,6 +13,8 @@ import (
 const (
 	// idleAfter is the time without use after which a link with its own connection is tested before it gets a round.
 	idleAfter = 100 * time.Millisecond
+	// longestExcuse is the wait after which a link blames its controller even if the trunk always has input for others.
+	longestExcuse = 3 * time.Second
 	// directWrite is the size of a round, in bytes, that an empty socket or stream takes without blocking.
 	directWrite = mux.SmallWrite
 )
@@ -21,6 +23,7 @@ const (
 type link struct {
 	to         *controller
 	usedAt     time.Time
+	sentAt     time.Time   // when send was last called
 	generation uint64      // to.connections when the link was opened
 	conn       net.Conn    // with TLS, if the controller has that
 	socket     net.Conn    // beneath all wrappers
@@ -85,7 +88,7 @@ func (l *link) send(segments [][]byte) {
 	for _, segment := range segments {
 		size += len(segment)
 	}
-	l.segments = segments
+	l.segments, l.sentAt = segments, time.Now()
 	if size <= directWrite {
 		l.write(segments)
 		return
@@ -114,6 +117,11 @@ func (l *link) isStuck() bool {
 		socket = l.stream.Socket()
 	}
 	return retransmissions(socket) >= stuckAfter
+}
+
+// awaitsProxy reports whether a link that has waited so long should go on, as its response may be waiting for the proxy itself.
+func (l *link) awaitsProxy(waited time.Duration) bool {
+	return waited < longestExcuse && l.wait.ctx.Err() == nil && isBehind(l.socket)
 }
 
 // awaitSent returns when l no longer refers to the requests of send. If they are still not sent after retry.WriteWait, it calls giveUp,

@@ -1,6 +1,10 @@
 package proxy
 
-import "net"
+import (
+	"net"
+
+	"github.com/attunekv/attune/internal/transport/mux"
+)
 
 // peek reports whether a socket has unread input, or else has ended. It does not block.
 func peek(socket net.Conn) (input, ended bool) {
@@ -8,6 +12,30 @@ func peek(socket net.Conn) (input, ended bool) {
 		return simulated.Peek()
 	}
 	return peekSocket(socket)
+}
+
+func hasInput(socket net.Conn) bool {
+	input, _ := peek(socket)
+	return input
+}
+
+// isBehind reports whether the proxy has yet to read input that may be for a socket or a stream. Its controller is then not to blame for
+// a silence. In a proxy that lacks CPU, the goroutine that reads a trunk waits behind those of all busy sessions.
+func isBehind(socket net.Conn) bool {
+	stream, isStream := socket.(*mux.Stream)
+	if isStream && stream.Trunk().IsBehind(hasInput) {
+		return true
+	}
+	return hasInput(socket)
+}
+
+// holdsOutput reports whether this machine may have bytes of a socket that it has failed to pass on. The machine of a process that
+// is paused still takes them, until its buffer is full.
+func holdsOutput(socket net.Conn) bool {
+	if simulated, ok := socket.(interface{ HoldsOutput() bool }); ok {
+		return simulated.HoldsOutput()
+	}
+	return socketHoldsOutput(socket)
 }
 
 // retransmissions returns how often in a row TCP has timed out and sent the same data again, or 0 if that is unknown. A peer that

@@ -4,13 +4,17 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/internal/resource/sleep"
+	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -24,6 +28,8 @@ const (
 	// sameDistance is the difference of round trips that means nothing, in addition to half of the shorter one.
 	sameDistance = 200 * time.Microsecond
 )
+
+var errNoAnswer = errors.New("it does not answer")
 
 // probed is the result of the probes of a controller.
 type probed struct {
@@ -70,11 +76,19 @@ func (c *controller) probe(ctx context.Context) {
 		if !c.responds() {
 			continue
 		}
-		roundTrip, err := c.measure(ctx)
+		p, began := c.port.proxy, time.Now()
+		roundTrip, err := c.measure(ctx, network.Dialer(p.o.Net), p.access(login{}))
 		if ctx.Err() != nil {
 			return
 		}
-		result := c.lastProbe()
+		result, hasStalled := c.lastProbe(), p.stalls.anySince(began)
+		if hasStalled && errors.Is(err, errNoAnswer) {
+			wait = reconnectAfter
+			continue
+		}
+		if hasStalled && result.measured { // the time may be that of the proxy
+			roundTrip = min(roundTrip, result.roundTrip)
+		}
 		result.refusal, wait = err, reconnectAfter
 		if err == nil {
 			recent = append(recent[max(len(recent)+1-samples, 0):], roundTrip)
@@ -99,11 +113,33 @@ func (c *controller) reportProbe(now probed) {
 	c.port.reconsider()
 }
 
-// measure opens a connection with the credentials of the proxy, and returns its shortest round trip.
-func (c *controller) measure(ctx context.Context) (time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, reconnectAfter)
+// isPaused reports whether the machine of c accepts a connection that c does not answer. It waits for reconnectAfter, unless it can say no.
+func (c *controller) isPaused(ctx context.Context) bool {
+	o, isAccepted := &c.port.proxy.o, false
+	_, err := c.measure(ctx, func(ctx context.Context, kind, addr string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, mostSilence)
+		defer cancel()
+		conn, err := network.Dialer(o.Net)(ctx, kind, addr)
+		isAccepted = err == nil
+		return conn, err
+	}, client.Access{TLS: o.Access.TLS})
+	return isAccepted && errors.Is(err, errNoAnswer)
+}
+
+// measure opens a connection, and returns its shortest round trip. After reconnectAfter, it fails with errNoAnswer.
+func (c *controller) measure(ctx context.Context, open network.DialFunc, access client.Access) (time.Duration, error) {
+	end := time.Now().Add(reconnectAfter)
+	ctx, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
-	conn, err := c.dial(ctx, c.port.proxy.access(login{}), func(conn net.Conn) net.Conn { return conn })
+	roundTrip, err := c.timeRoundTrips(ctx, open, access)
+	if err != nil && !time.Now().Before(end) {
+		return 0, fmt.Errorf("%w: %w", errNoAnswer, err)
+	}
+	return roundTrip, err
+}
+
+func (c *controller) timeRoundTrips(ctx context.Context, open network.DialFunc, access client.Access) (time.Duration, error) {
+	conn, err := c.dialWith(ctx, open, access, func(conn net.Conn) net.Conn { return conn })
 	if err != nil {
 		return 0, err
 	}

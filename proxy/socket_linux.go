@@ -18,6 +18,21 @@ func socketRetransmissions(socket net.Conn) (count int) {
 	return count
 }
 
+func socketHoldsOutput(socket net.Conn) bool {
+	holds := true
+	control(socket, func(fd int) {
+		info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+		if err == nil {
+			holds = info.Retransmits > 0 || info.Notsent_bytes > 0
+			return
+		}
+		polled := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}} // a unix socket passes on all that it takes
+		_, err = unix.Poll(polled, 0)
+		holds = err != nil || polled[0].Revents&unix.POLLOUT == 0
+	})
+	return holds
+}
+
 // socketSilence returns the time since data last arrived at a socket. Only TCP knows that.
 func socketSilence(socket net.Conn) (silence time.Duration, known bool) {
 	control(socket, func(fd int) {

@@ -9,6 +9,8 @@ import (
 
 func socketRetransmissions(net.Conn) int { return 0 }
 
+func socketHoldsOutput(net.Conn) bool { return true }
+
 func socketSilence(net.Conn) (silence time.Duration, known bool) { return 0, false }
 
 func socketPeerHasClosed(socket net.Conn) bool {

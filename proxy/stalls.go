@@ -45,6 +45,14 @@ func (all *stalls) noteLocked(now time.Time) {
 	all.beat = now
 }
 
+// anySince reports whether a stall has ended after the given time.
+func (all *stalls) anySince(began time.Time) bool {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	all.noteLocked(time.Now())
+	return len(all.recent) > 0 && all.recent[len(all.recent)-1].to.After(began)
+}
+
 // earliest returns when input was sent at the earliest that seems to have been sent at the given time.
 func (all *stalls) earliest(seems time.Time) time.Time {
 	all.mu.Lock()
@@ -56,4 +64,18 @@ func (all *stalls) earliest(seems time.Time) time.Time {
 		}
 	}
 	return seems
+}
+
+// stopwatch measures a wait for a controller. It leaves out the time by which the waiting goroutine is late, in which the proxy
+// may not even have sent its request.
+type stopwatch struct {
+	last   time.Time // the beginning of the wait, or the last call of waited
+	passed time.Duration
+}
+
+// waited returns the time so far. It is to be called every checkEvery.
+func (w *stopwatch) waited(now time.Time) time.Duration {
+	w.passed += min(now.Sub(w.last), leastStall)
+	w.last = now
+	return w.passed
 }

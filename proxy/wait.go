@@ -64,8 +64,9 @@ func (l *link) next(relay protocol.Relay) (part, error) {
 
 // Read reads the link for as long as the attempt waits.
 func (l *link) Read(b []byte) (int, error) {
-	began := time.Now()
-	for now := began; ; {
+	now := time.Now()
+	watch := stopwatch{last: now}
+	for {
 		if l.deadline.Sub(now) < checkEvery/2 { // it is too costly to set for each read
 			l.deadline = now.Add(checkEvery)
 			l.conn.SetReadDeadline(l.deadline)
@@ -75,7 +76,9 @@ func (l *link) Read(b []byte) (int, error) {
 			return n, err
 		}
 		now = time.Now()
-		if err := l.stopsWaiting(now.Sub(began), now); err != nil {
+		waited := watch.waited(now)
+		err = l.stopsWaiting(waited, now)
+		if err != nil && !l.awaitsProxy(waited) {
 			return 0, err
 		}
 	}

@@ -273,6 +273,19 @@ func (s *stream) Retransmissions() int {
 	return bits.Len64(uint64(time.Since(s.stuckSince)/retransmitAfter)+1) - 1 // the timeout doubles each time
 }
 
+// HoldsOutput reports whether written bytes are kept from the peer's machine by a cut, by their size, or by a full window. The machine
+// of a frozen process takes them.
+func (s *stream) HoldsOutput() bool {
+	n, to := s.host.net, s.peer
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if len(to.in) == 0 {
+		return false
+	}
+	isCut := n.cuts[route{s.host.ip, to.host.ip}] != nil
+	return isCut || !s.stuckSince.IsZero() || to.queued >= window
+}
+
 // LoseLargePackets makes a stream to h stall for [BreakAfter] at its first write of more than size bytes, as a wrong MTU does.
 func (h *Host) LoseLargePackets(size int) {
 	h.net.mu.Lock()
