@@ -68,7 +68,7 @@ func TestEitherAddress(t *testing.T) {
 	t.Parallel()
 	gossip := attunetest.FreeAddr(t)
 	p := startServe(t, "--enable-faults", "--consistency", "linearizable", "--admin", attunetest.FreeAddr(t), "--listen", attunetest.FreeAddr(t),
-		"--peer", "127.0.0.1:0", "--gossip", gossip, "--join", gossip)
+		"--peer", "127.0.0.1:0", "--gossip", gossip, "--join", gossip, "--expect", "1")
 	memcached := attunetest.StartMemcached(t).Addr
 	for _, c := range []struct {
 		args string // {a} is its admin address, {s} the one for clients, {m} that of a memcached

@@ -84,6 +84,7 @@ func TestCheck(t *testing.T) {
 		"--backend=valkey://" + attunetest.FreeAddr(t):                                    "",
 		"--listen=127.0.0.1:80000":                                                        "0 to 65535",
 		"--join=127.0.0.1:80000":                                                          "0 to 65535",
+		"--join=127.0.0.1:7946":                                                           "set expect",
 		"--listen=0.0.0.0:9090":                                                           "is taken by listen",
 		"--listen=0.0.0.0:8000,[::]:8000":                                                 "",
 		"--listen=127.0.0.1:7400":                                                         "",

@@ -38,7 +38,7 @@ func threeIn(t *testing.T, dir string, args ...string) (cluster []*process) {
 	t.Helper()
 	first := attunetest.FreeAddr(t)
 	for i := range 3 {
-		name, gossip, own := fmt.Sprintf("n%d", i+1), "127.0.0.1:0", append([]string{"--op-timeout", opTimeout}, args...)
+		name, gossip, own := fmt.Sprintf("n%d", i+1), "127.0.0.1:0", append([]string{"--op-timeout", opTimeout, "--expect", "1"}, args...)
 		if i == 0 {
 			gossip = first
 		}

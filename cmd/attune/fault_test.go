@@ -137,7 +137,7 @@ func TestFaultRefusals(t *testing.T) {
 	t.Parallel()
 	plain := startServe(t)
 	gossip := attunetest.FreeAddr(t)
-	enabled := startServe(t, "--enable-faults", "--peer", "127.0.0.1:0", "--gossip", gossip, "--join", gossip)
+	enabled := startServe(t, "--enable-faults", "--peer", "127.0.0.1:0", "--gossip", gossip, "--join", gossip, "--expect", "1")
 	for _, c := range []struct {
 		p    *process
 		args string

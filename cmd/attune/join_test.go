@@ -322,7 +322,7 @@ func TestLeaveOfTheOneNamed(t *testing.T) {
 	for i, gossip := range []string{first, "127.0.0.1:0", "127.0.0.1:0"} {
 		admin := port()
 		p := startServe(t, "--consistency", "eventual", "--name", fmt.Sprintf("n%d", i+1), "--listen", "0.0.0.0"+port(), "--admin", admin,
-			"--peer", ":0", "--gossip", gossip, "--join", first, "--drain-timeout", "1s", "--after-leave", []string{"exit", "exit", "wait"}[i])
+			"--peer", ":0", "--gossip", gossip, "--join", first, "--expect", "1", "--drain-timeout", "1s", "--after-leave", []string{"exit", "exit", "wait"}[i])
 		p.admin = "127.0.0.1" + admin
 		cluster = append(cluster, p)
 	}

@@ -21,7 +21,7 @@ func TestCommandsLogIn(t *testing.T) {
 	var cluster []*process
 	for i, gossip := range []string{seed, "127.0.0.1:0"} {
 		args := []string{
-			"--name", fmt.Sprint("n", i+1), "--join", seed, "--gossip", gossip, "--peer", "127.0.0.1:0", "--consistency", "eventual",
+			"--name", fmt.Sprint("n", i+1), "--join", seed, "--expect", "1", "--gossip", gossip, "--peer", "127.0.0.1:0", "--consistency", "eventual",
 			"--admin", attunetest.FreeAddr(t), "--auth-file", file(t, "shop:s3cret"), "--admin-token-file", token,
 			"--tls-cert", filepath.Join(certs, "n.crt"), "--tls-key", filepath.Join(certs, "n.key"),
 		}

@@ -71,7 +71,7 @@ func TestReadyWithoutAdminAddressReportsTheBackend(t *testing.T) {
 func TestReadyWithoutAdminAddressBesideAPausedPeer(t *testing.T) {
 	t.Parallel()
 	gossip := attunetest.FreeAddr(t)
-	flags := []string{"--admin", "off", "--consistency", "eventual", "--peer", "127.0.0.1:0", "--join", gossip}
+	flags := []string{"--admin", "off", "--consistency", "eventual", "--peer", "127.0.0.1:0", "--join", gossip, "--expect", "1"}
 	asked := startServe(t, append(flags, "--name", "n1", "--gossip", gossip)...)
 	peer := startServe(t, append(flags, "--name", "n2", "--gossip", "127.0.0.1:0")...)
 	awaitMembers(t, asked, 2)

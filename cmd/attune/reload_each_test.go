@@ -41,7 +41,7 @@ func TestReloadOfEach(t *testing.T) {
 	big := fmt.Sprintf("set big 0 0 %d\r\n%s\r\n", 1100<<10, strings.Repeat("x", 1100<<10))
 	token := file(t, "s3cret\n")
 	path := file(t, "op-timeout = 0s\ndrain-timeout = 1h\n")
-	p := startServe(t, "--config", path, "--peer", attunetest.FreeAddr(t), "--gossip", gossip, "--join", gossip, "--consistency", "eventual")
+	p := startServe(t, "--config", path, "--peer", attunetest.FreeAddr(t), "--gossip", gossip, "--join", gossip, "--expect", "1", "--consistency", "eventual")
 	c := dial(t, "tcp", p.addr)
 	asks := func(command, want string) func(*testing.T) {
 		return func(t *testing.T) {

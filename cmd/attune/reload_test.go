@@ -49,8 +49,8 @@ func TestReload(t *testing.T) {
 		return "backend = memcached://" + strings.Join(addrs, ",") + "?timeout=2s\n"
 	}
 	path := file(t, on(one))
-	p := startServe(t, "--config", path, "--peer", attunetest.FreeAddr(t), "--gossip", gossip, "--join", gossip, "--op-timeout", "5s")
-	peer := startServe(t, "--name", "n2", "--peer", attunetest.FreeAddr(t), "--gossip", attunetest.FreeAddr(t), "--join", gossip,
+	p := startServe(t, "--config", path, "--peer", attunetest.FreeAddr(t), "--gossip", gossip, "--join", gossip, "--expect", "1", "--op-timeout", "5s")
+	peer := startServe(t, "--name", "n2", "--peer", attunetest.FreeAddr(t), "--gossip", attunetest.FreeAddr(t), "--join", gossip, "--expect", "1",
 		"--backend", "memcached://"+other.Addr)
 	c, from := dial(t, "tcp", p.addr), dial(t, "tcp", peer.addr)
 	const keys = 50

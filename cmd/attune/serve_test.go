@@ -27,7 +27,7 @@ func TestMisspelledFlag(t *testing.T) {
 func TestMistakenKeyspacesStopOnlyANewCluster(t *testing.T) {
 	t.Parallel()
 	const table = "lock:* level=linearizable"
-	if _, errs, code := run(t, "", "serve", "--keyspaces", table, "--join", attunetest.FreeAddr(t)); code != 2 || !strings.Contains(errs, "--keyspaces: keyspace lock:*: a prefix has no wildcards") {
+	if _, errs, code := run(t, "", "serve", "--keyspaces", table, "--join", attunetest.FreeAddr(t), "--expect", "2"); code != 2 || !strings.Contains(errs, "--keyspaces: keyspace lock:*: a prefix has no wildcards") {
 		t.Errorf("a new cluster: %d, %s", code, errs)
 	}
 	// The quotes make a cluster take a prefix that earlier releases took without.
@@ -40,7 +40,7 @@ func TestMistakenKeyspacesStopOnlyANewCluster(t *testing.T) {
 	if !strings.Contains(p.logged(), "a keyspace has one prefix") {
 		t.Errorf("no warning after a restart:\n%s", p.logged())
 	}
-	if _, errs, code := run(t, "", "serve", "--check", "--join", gossip, "--keyspaces", "a:,b: ttl=1h"); code != 0 || !strings.Contains(errs, "warning") {
+	if _, errs, code := run(t, "", "serve", "--check", "--join", gossip, "--expect", "1", "--keyspaces", "a:,b: ttl=1h"); code != 0 || !strings.Contains(errs, "warning") {
 		t.Errorf("a controller that joins: %d, %s", code, errs)
 	}
 }

@@ -50,7 +50,7 @@ func (a *Server) serveJoin(w http.ResponseWriter, r *http.Request) {
 	c := a.c.Cluster()
 	switch {
 	case c == nil && a.o.Alone:
-		http.Error(w, "this controller is alone: it has no ports for others; start it again with --expect 2 or more, or with --join", http.StatusConflict)
+		http.Error(w, "this controller is alone: it has no ports for others; start it again with --expect 2 or more, or with all controllers in --join", http.StatusConflict)
 	case c == nil:
 		http.Error(w, why.Error(), http.StatusServiceUnavailable)
 	case r.Method == http.MethodGet:

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/lab/history"
 )
 
 // startAlone starts a controller with --expect 1 --join ITSELF.
@@ -47,6 +48,36 @@ func TestSimSecondClusterServesNoClients(t *testing.T) {
 			w.must(w.have(kept, "v"))
 		}
 	})
+}
+
+// All have the address of n1 as their only entry in join, so n1 finds no peer by its settings. It must wait for expect
+// controllers, which the settings therefore require with such a join.
+func TestSimOnlySeedRestartsIntoItsCluster(t *testing.T) {
+	for layout, shards := range map[string]int{"one shard": 0, "shards": 2} {
+		t.Run(layout, func(t *testing.T) {
+			s := shape{level: linearizable, controllers: 3, shards: shards, seed: setting(t, "ATTUNE_SIM_FIRST", 0)}
+			simulateStart(t, s, func(w *world) {
+				seed := w.n(1)
+				w.setJoin(seed.ip.String())
+				w.start(w.machines...)
+				w.awaitHealthy()
+				locks := w.fill(w.n(2), "lock", 20, "held")
+				for _, down := range []time.Duration{0, time.Minute} {
+					w.partition(seed)
+					w.crashAndStart(down, seed)
+					time.Sleep(10 * time.Second)
+					if w.ready(seed) == nil {
+						w.t.Fatal("n1 serves without its peers")
+					}
+					w.heal()
+					w.servesAgain(2 * healsWithin)
+					if refused := having(history.NotStored, w.doAll(seed, history.Add, locks, "again")); len(refused) != len(locks) {
+						w.t.Errorf("only %d of %d locks are held at n1", len(refused), len(locks))
+					}
+				}
+			})
+		})
+	}
 }
 
 func TestSimStrangerStopsNoCluster(t *testing.T) {

@@ -50,7 +50,10 @@ func translateJoin(run map[string]string, listen []string, lookup hostLookup, ma
 	if err := s.complete(lookup, machine); err != nil {
 		return err
 	}
-	run["join"], run["expect"] = strings.Join(s.seeds, ","), s.expect
+	run["join"] = strings.Join(s.seeds, ",")
+	if s.expect != "" {
+		run["expect"] = s.expect
+	}
 	run["name"], run["peer"], run["gossip"] = s.name, s.peer, s.gossip
 	if !strings.HasPrefix(run["listen"], "unix:") {
 		run["listen"] = strings.Join(s.listen, ",")
@@ -98,7 +101,9 @@ func (s *joinSettings) complete(lookup hostLookup, machine []netip.Addr) error {
 	s.name = cmp.Or(s.name, name+"-"+port)
 	s.peer = cmp.Or(s.peer, net.JoinHostPort(host, peerPort))
 	s.gossip = cmp.Or(s.gossip, net.JoinHostPort(host, gossipPort))
-	s.expect = cmp.Or(s.expect, strconv.Itoa(len(s.seeds)))
+	if len(s.seeds) > 1 { // for a single one, package settings asks for expect
+		s.expect = cmp.Or(s.expect, strconv.Itoa(len(s.seeds)))
+	}
 	return nil
 }
 

@@ -67,6 +67,20 @@ func TestJoinAnnouncesTheAddressThatPeersReach(t *testing.T) {
 	}
 }
 
+func TestOneSeedImpliesNoExpect(t *testing.T) {
+	run := map[string]string{"join": "10.0.0.1", "listen": "10.0.0.1:11211"}
+	if err := translateJoin(run, []string{run["listen"]}, nil, nil); err != nil {
+		t.Fatal(err)
+	}
+	flags, err := serveFlags(run)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := settings.Load(flags, nil); err == nil || !strings.Contains(err.Error(), "set expect") {
+		t.Errorf("%v, with %v", err, run)
+	}
+}
+
 func TestBlankBeforeThePortOfASeedIsRefused(t *testing.T) {
 	run := map[string]string{"join": "127.0.0.1 7946", "listen": "127.0.0.1:11211"}
 	err := translateJoin(run, []string{run["listen"]}, nil, nil)

@@ -9,15 +9,15 @@ import (
 
 func TestOnlyALoneControllerIsNotLinearizableByDefault(t *testing.T) {
 	for args, want := range map[string]consistency.Level{
-		"":                                     consistency.Eventual,
-		"--data-dir /d --gossip 127.0.0.1:0":   consistency.Eventual,
-		"--data-dir /d":                        consistency.Linearizable,
-		"--backend pebble:///d":                consistency.Linearizable,
-		"--expect 3":                           consistency.Linearizable,
-		"--join 127.0.0.1:7947":                consistency.Linearizable,
-		"--join 127.0.0.1:7947 --consistency=": consistency.Linearizable,
-		"--shards 4":                           consistency.Linearizable,
-		"--join 127.0.0.1:1 --consistency causal": consistency.Causal,
+		"":                                    consistency.Eventual,
+		"--data-dir /d --gossip 127.0.0.1:0":  consistency.Eventual,
+		"--data-dir /d":                       consistency.Linearizable,
+		"--backend pebble:///d":               consistency.Linearizable,
+		"--expect 3":                          consistency.Linearizable,
+		"--join a:1 --expect 1":               consistency.Linearizable,
+		"--join a:1,b:1 --consistency=":       consistency.Linearizable,
+		"--shards 4":                          consistency.Linearizable,
+		"--join a:1,b:1 --consistency causal": consistency.Causal,
 	} {
 		s := mustResolve(t, strings.Fields(args))
 		chosen := strings.HasSuffix(args, "causal")
@@ -30,7 +30,7 @@ func TestOnlyALoneControllerIsNotLinearizableByDefault(t *testing.T) {
 func TestExpectIsTheLengthOfJoin(t *testing.T) {
 	for args, want := range map[string]int{
 		"":                                  1,
-		"--join a:1":                        1,
+		"--join a:1 --expect 3":             3,
 		"--join a:1,a:2,b:1,c:1":            4,
 		"--join a:1,b:1,a:1":                2,
 		"--join 127.0.0.1,192.0.2.1":        2,
@@ -39,6 +39,15 @@ func TestExpectIsTheLengthOfJoin(t *testing.T) {
 		if got := mustResolve(t, strings.Fields(args)).Expect; got != want {
 			t.Errorf("%q: expect is %d, want %d", args, got, want)
 		}
+	}
+}
+
+func TestOneEntryOfJoinNeedsExpect(t *testing.T) {
+	for _, args := range []string{"--join a:1", "--join a:1,a:1", "--join 127.0.0.1", "--join 127.0.0.1:7946", "--join a:1 --data-dir d"} {
+		if _, err := resolve(t, strings.Fields(args)); err == nil || !strings.Contains(err.Error(), "--join: one entry") {
+			t.Errorf("%q: %v", args, err)
+		}
+		mustResolve(t, strings.Fields(args+" --expect 1"))
 	}
 }
 

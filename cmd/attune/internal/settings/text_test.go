@@ -30,7 +30,7 @@ func TestValuesAsPeopleWriteThem(t *testing.T) {
 		"backend = pebble://~/a?cache=1GiB # c": "pebble:///home/ann/a?cache=1GiB",
 		"backend = embedded # pebble:///":       "embedded",
 		"listen = unix:~/a, unix:~/ab # two":    "unix:/home/ann/a, unix:/home/ann/ab",
-		"join = a:1 ; the seed":                 "a:1",
+		"join = a:1,b:1 ; the seeds":            "a:1,b:1",
 		"zone = a # by the door":                "a",
 		"zone = rack #1 # by the door":          "rack #1",
 		`keyspaces = "" ttl=1d, a: ttl=60 # b`:  `"" ttl=1d, a: ttl=60`,
