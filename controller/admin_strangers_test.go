@@ -2,6 +2,7 @@ package controller
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -12,8 +13,9 @@ func TestAdminAddressDoesNotBypassTheClientPort(t *testing.T) {
 	t.Parallel()
 	names, _ := issued(t)
 	for name, protect := range map[string]func(*Config){
-		"logins": func(c *Config) { c.AuthFile = authFile(t, "ann:x") },
-		"mtls":   func(c *Config) { c.TLS, c.Listen = names, []string{"mtls:" + c.Listen[0]} },
+		"logins":         func(c *Config) { c.AuthFile = authFile(t, "ann:x") },
+		"mtls":           func(c *Config) { c.TLS, c.Listen = names, []string{"mtls:" + c.Listen[0]} },
+		"private socket": func(c *Config) { c.Listen = []string{"unix:" + filepath.Join(t.TempDir(), "s")} },
 		"tls-auth-clients": func(c *Config) {
 			c.TLS, c.TLSClients, c.Listen = names, config.RequireCertificate, []string{"tls:" + c.Listen[0]}
 		},
@@ -45,6 +47,33 @@ func TestAdminAddressDoesNotBypassTheClientPort(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAdminAddressDoesNotBypassDisableDumping(t *testing.T) {
+	t.Parallel()
+	cfg := gatewayConfig(t)
+	cfg.DisableDumping = true
+	if warnings, err := Check(cfg); err != nil || strings.Join(warnings, "") != config.NoListingOfKeys {
+		t.Errorf("the check returns %q, %v", warnings, err)
+	}
+	h := dialKeys(t, start(t, cfg))
+	h.base = strings.TrimSuffix(h.base, "keys/")
+	h.want(200, "POST", "trace", "set secret 0 0 1\r\nv\r\n")
+	h.has("keys/secret", "v")
+	h.want(200, "GET", "explain?key=secret", "")
+	for _, path := range []string{"snapshot", "top", "watch"} {
+		h.want(403, "HEAD", path, "")
+	}
+	for _, command := range []string{"lru_crawler metadump all", "lru_crawler mgdump all", "stats cachedump 1 0"} {
+		if body := h.do("POST", "trace", command+"\r\n").body; strings.Contains(body, "secret") {
+			t.Errorf("a trace of %s lists keys: %s", command, body)
+		}
+	}
+
+	cfg.AdminTokenFile = authFile(t, "token")
+	h = dialKeys(t, start(t, cfg))
+	h.base = strings.TrimSuffix(h.base, "keys/")
+	h.want(200, "GET", "snapshot", "", "Authorization: Bearer token")
 }
 
 func TestCheckNamesTheLimitsOfTheAdminAddress(t *testing.T) {

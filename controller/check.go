@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/sharding"
 	"github.com/attunekv/attune/kvadapter"
@@ -90,6 +91,9 @@ func checkAccess(cfg *Config) (warnings []string, err error) {
 	}
 	if restriction := cfg.AdminAccess(requiresLogin).Restriction(); restriction != "" {
 		warnings = append(warnings, restriction)
+	}
+	if cfg.AdminListsNoKeys() {
+		warnings = append(warnings, config.NoListingOfKeys)
 	}
 	return warnings, nil
 }

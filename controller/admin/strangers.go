@@ -26,6 +26,17 @@ func (a *Server) admitsWithoutToken(r *http.Request, access config.AdminAccess) 
 	return comesFromCluster(r, members)
 }
 
+// listsKeys is [Server.private] for a handler that reveals keys which the client has not named.
+func (a *Server) listsKeys(next http.Handler) http.HandlerFunc {
+	return a.private(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if a.c.Settings().ListsNoKeys {
+			http.Error(w, config.NoListingOfKeys, http.StatusForbidden)
+			return
+		}
+		next.ServeHTTP(w, r)
+	}))
+}
+
 // comesFromCluster reports whether a request comes from this machine, or from the machine of a member.
 func comesFromCluster(r *http.Request, members []cluster.Member) bool {
 	from := ipOf(r.RemoteAddr)
