@@ -8,7 +8,7 @@ import (
 
 // A new controller under the name of a member does not prove that the member has ended: the member may be cut off, and the
 // new controller may have its name by mistake, or as a replacement that its host name now leads to. So the addresses of former
-// instances are kept, and compared.
+// instances are kept, and compared. Only the operator can rule that out, by [Options.UniqueNames].
 
 const (
 	// maxFormers limits the former instances that are remembered.
@@ -59,17 +59,27 @@ func (c *Cluster) HasRestarted(ctx context.Context, replica uint64, successor Me
 	if successor.Self {
 		return true
 	}
-	was, known := c.members.formerOf(replica)
-	if !known {
-		return false
-	}
-	addressTaken := slices.ContainsFunc(c.Members(), func(m Member) bool { return m.Alive && m.Gossip == was.gossip })
-	if !was.left && !addressTaken {
+	if !c.hasUniqueName(successor) && !c.hasVacated(replica) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, successorTimeout)
 	defer cancel()
 	return c.Ping(ctx, successor.ID) == nil // gossip may be a rumour of an instance that is older than the replica
+}
+
+// hasUniqueName reports whether no other controller can run under the name of a peer. A peer with another Join may come from
+// another set of unique names, such as a StatefulSet in another namespace.
+func (c *Cluster) hasUniqueName(peer Member) bool {
+	return c.o.UniqueNames && c.members.joinOf(peer.Name) == c.joinHash
+}
+
+// hasVacated reports whether the process with a replica has announced its exit, or a live controller has taken its address.
+func (c *Cluster) hasVacated(replica uint64) bool {
+	was, known := c.members.formerOf(replica)
+	if !known {
+		return false
+	}
+	return was.left || slices.ContainsFunc(c.Members(), func(m Member) bool { return m.Alive && m.Gossip == was.gossip })
 }
 
 // HasNewcomer reports whether a live peer waits to be admitted to a cluster.

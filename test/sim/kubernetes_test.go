@@ -148,6 +148,70 @@ func TestSimRolloutOutlastsCachedNames(t *testing.T) {
 	}
 }
 
+// useChart gives the controllers that start from now on a join with one host, and the chart's promise of unique names.
+func (w *world) useChart(join string) {
+	w.tune = func(c *controller.Config) { c.Join, c.UniqueNames = []string{fmt.Sprint(join, ":", gossipPort)}, true }
+}
+
+// withPods runs a test on three pods of the chart at linearizable, with one shard and with two.
+func withPods(t *testing.T, test func(w *world, p *pods)) {
+	inParallel(t)
+	for layout, shards := range map[string]int{"one shard": 0, "shards": 2} {
+		t.Run(layout, func(t *testing.T) {
+			s := shape{level: linearizable, controllers: 3, shards: shards, seed: setting(t, "ATTUNE_SIM_FIRST", 0)}
+			simulateStart(t, s, func(w *world) {
+				w.useChart(peersName)
+				test(w, w.startPods(0))
+			})
+		})
+	}
+}
+
+func TestSimPodsOfALostNodeReturnAtNewAddresses(t *testing.T) {
+	withPods(t, func(w *world, p *pods) {
+		for round, down := range []time.Duration{0, time.Second, 5 * time.Minute} {
+			// The survivor misses the deletes, so its items must never be served again.
+			survivor := w.machines[round]
+			lost := w.except(survivor)
+			deleted := w.fill(survivor, fmt.Sprint("round", round), 30, "old")
+			w.partition(survivor)
+			time.Sleep(noticed)
+			w.doAll(lost[0], history.Delete, deleted, "")
+			w.kill(lost...)
+			time.Sleep(down)
+			for i, m := range lost {
+				m.ip = netip.AddrFrom4([4]byte{127, 9, 0, byte(101 + 2*round + i)})
+			}
+			p.publish()
+			w.start(lost...)
+			w.servesAgain(2 * healsWithin)
+			w.must(w.have(deleted, ""))
+		}
+	})
+}
+
+func TestSimUniqueNamesMakeNoProofOfSilence(t *testing.T) {
+	withPods(t, func(w *world, _ *pods) {
+		w.keepsItemsBeside(func([]*machine) { time.Sleep(3 * time.Minute) })
+	})
+}
+
+// The pods of another namespace have the same names, and their name server leads them to n1.
+func TestSimNamesAreUniqueOnlyWithOneJoin(t *testing.T) {
+	withPods(t, func(w *world, _ *pods) {
+		w.keepsItemsBeside(func(peers []*machine) {
+			w.useChart(w.n(1).ip.String())
+			strangers := w.addNamesakes(peers)
+			w.start(strangers...)
+			time.Sleep(time.Minute)
+			w.requireText(w.n(1), "/readyz", "attune recover")
+			w.kill(strangers...)
+			w.machines = w.machines[:3]
+			time.Sleep(noticed)
+		})
+	})
+}
+
 func TestSimSidecarAcceptsTheManualsCertificate(t *testing.T) {
 	const securePort = 11211
 	simulateStart(t, shape{level: linearizable, controllers: 3}, func(w *world) {

@@ -51,6 +51,16 @@ func TestOneEntryOfJoinNeedsExpect(t *testing.T) {
 	}
 }
 
+func TestChartPromisesUniqueNames(t *testing.T) {
+	if mustResolve(t, nil).UniqueNames {
+		t.Error("names count as unique by default")
+	}
+	variable := "{name: " + EnvName("unique-names") + `, value: "true"}`
+	if !strings.Contains(textOf(t, "../../../../deploy/kubernetes/manifests/cache.yaml"), variable) {
+		t.Errorf("the pods lack %s", variable)
+	}
+}
+
 func TestLoginsNeedAChoiceOfPeerTLS(t *testing.T) {
 	const cluster = "--expect 3 --peer 10.0.0.1:7400 "
 	const certificate = " --tls-cert /c --tls-ca /ca"

@@ -22,7 +22,7 @@
 {{- $taken = append $taken (int $port) }}
 {{- end }}
 
-{{- range $name, $_ := pick .Values.settings "name" "listen" "admin" "peer" "peer-advertise" "gossip" "join" "expect"
+{{- range $name, $_ := pick .Values.settings "name" "listen" "admin" "peer" "peer-advertise" "gossip" "join" "expect" "unique-names"
   "shards" "replicas" "zone" "data-dir" "consistency" "backend" "memory-limit" "drain-timeout" "after-leave" "auth-file"
   "admin-token-file" "admin-read-token-file" "tls-dir" "tls-cert" "tls-key" "tls-ca" "admin-tls" "gossip-key-file" }}
 {{- fail (printf "settings.%s is managed by the chart: see values.yaml" $name) }}

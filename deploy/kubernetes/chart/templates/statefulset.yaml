@@ -89,6 +89,8 @@ spec:
             - {name: ATTUNE_GOSSIP, value: "[$(POD_IP)]:7946"}
             # A cluster recognizes its members by this text, so it must differ between namespaces.
             - {name: ATTUNE_JOIN, value: "{{ $peers }}.$(POD_NAMESPACE).svc:7946"}
+            # A StatefulSet never runs two pods of one name, so a new pod proves that the former one has ended.
+            - {name: ATTUNE_UNIQUE_NAMES, value: "true"}
             - {name: ATTUNE_ADMIN, value: "0.0.0.0:9090"}
             {{- if not (hasKey $v.settings "admin-hosts") }}
             - {name: ATTUNE_ADMIN_HOSTS, value: "{{ .Release.Name }}.$(POD_NAMESPACE)"}
