@@ -81,6 +81,7 @@ func TestReloadOfEach(t *testing.T) {
 		{"when-behind", "ask", "refuse", stat("settings", "when_behind", "refuse")},
 		{"fallback", "refuse", "local", stat("settings", "fallback", "local")},
 		{"disable-dumping", "false", "true", asks("lru_crawler metadump all\r\n", "ERROR metadump not allowed\r\n")},
+		{"disable-dumping", "true", "false", asks("stats cachedump 63 1\r\n", "END\r\n")},
 		{"disable-top", "false", "true", func(t *testing.T) {
 			if _, errs, code := run(t, "", "top", "--admin", p.admin); code == 0 || !strings.Contains(errs, "has disable-top set") {
 				t.Errorf("top: %d %s", code, errs)
