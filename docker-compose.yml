@@ -112,6 +112,10 @@ services:
   proxy:
     <<: *attune
     profiles: ["proxy"]
-    command: ["proxy", "--listen", "0.0.0.0:11211", "--admin", "0.0.0.0:9090", "attune1:8000,attune2:8000,attune3:8000"]
+    command: ["proxy", "--listen", "0.0.0.0:11211", "--admin", "0.0.0.0:9090", "--state-dir", "/data", "attune1:8000,attune2:8000,attune3:8000"]
+    volumes: ["proxy:/data"] # for the keys of failed writes
     depends_on: ["attune1"]
     ports: ["${PUBLISH:-127.0.0.1}:11211:11211"]
+
+volumes:
+  proxy: {}

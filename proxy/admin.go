@@ -110,7 +110,8 @@ var (
 	repeatedDesc    = prometheus.NewDesc("attune_proxy_repeated_commands_total", "Further attempts at commands, mostly at another controller.", nil, nil)
 	failedDesc      = prometheus.NewDesc("attune_proxy_failed_commands_total", "Commands that have failed, including those whose client gets no error. The outcome is not_executed or unknown.", []string{"outcome"}, nil)
 	removalsDesc    = prometheus.NewDesc("attune_proxy_removals_total", "Keys of failed writes, by the fate of their old value: removed, needless if it was gone or is to stay, or lost if the proxy had to give up.", []string{"result"}, nil)
-	debtsDesc       = prometheus.NewDesc("attune_proxy_removals_pending", "Keys of failed writes whose old value is yet to be removed.", []string{"listen"}, nil)
+	debtsDesc       = prometheus.NewDesc("attune_proxy_removals_pending", "Keys of failed writes whose old value is yet to be removed, as far as they are in memory.", []string{"listen"}, nil)
+	debtFilesDesc   = prometheus.NewDesc("attune_proxy_removal_file_bytes", "Size of the files in state-dir with the keys of failed writes. It is 0 once all old values are removed, and absent if the proxy has no such directory.", nil, nil)
 	movesDesc       = prometheus.NewDesc("attune_proxy_moves_total", "Changes of the current controller.", []string{"listen"}, nil)
 	readyDesc       = prometheus.NewDesc("attune_proxy_controller_ready", "Whether a controller says that it is ready, and takes new connections.", []string{"listen", "controller"}, nil)
 	roundTripDesc   = prometheus.NewDesc("attune_proxy_round_trip_seconds", "The shortest round trip to a controller in the last 30 seconds.", []string{"listen", "controller"}, nil)
@@ -152,6 +153,9 @@ func (p *Proxy) collect(out chan<- prometheus.Metric) {
 	counter(removalsDesc, &c.removed, "removed")
 	counter(removalsDesc, &c.needless, "needless")
 	counter(removalsDesc, &c.lost, "lost")
+	if p.o.Debts != nil {
+		gauge(debtFilesDesc, p.o.Debts.Bytes())
+	}
 	for _, pt := range p.ports {
 		listen := pt.name()
 		counter(movesDesc, &pt.moves, listen)

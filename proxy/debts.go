@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// If a write fails that was to discard the value of its key, the port owes the removal of that value. This file stores these debts,
-// owe.go connects them with the commands of clients, and payment.go pays them. See docs/design/proxy.md.
+// If a write fails that was to discard the value of its key, the port owes the removal of that value. This file has these debts in memory,
+// ledger.go keeps them on disk, owe.go connects them with the commands of clients, and payment.go pays them. See docs/design/proxy.md.
 
 const (
 	// debtShare is the divisor of [Options.Memory] that gives the memory for the debts of all ports.
@@ -117,6 +117,46 @@ func (all *debts) end(as login, d debt) bool {
 	all.room += d.size()
 	all.count.Add(-1)
 	return true
+}
+
+// drop forgets all debts of a login, and returns their number.
+func (all *debts) drop(as login) int {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	keys := all.byLogin[as]
+	for key := range keys {
+		all.room += debt{key: key}.size()
+	}
+	delete(all.byLogin, as)
+	all.count.Add(-int64(len(keys)))
+	return len(keys)
+}
+
+// countOf returns the number of a user's debts, under any password.
+func (all *debts) countOf(user string) (count int) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for as, keys := range all.byLogin {
+		if as.user == user {
+			count += len(keys)
+		}
+	}
+	return count
+}
+
+// of returns these debts.
+func (all *debts) of(user string) (found []debt) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for as, keys := range all.byLogin {
+		if as.user != user {
+			continue
+		}
+		for key, owed := range keys {
+			found = append(found, debt{key, owed})
+		}
+	}
+	return found
 }
 
 // some returns up to limit debts of each login, chosen at random.

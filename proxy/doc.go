@@ -16,6 +16,7 @@
 //	command.go   a command, and what its client gets of its outcome
 //	owe.go       which failed writes leave a debt, and which commands wait for one
 //	debts.go     the old values that a port has yet to remove
+//	ledger.go    the same on disk, with package debtfile; ledger_pass.go does the I/O
 //	payment.go   removes them
 //	arrival.go   when a client has sent its commands at the earliest
 //	stalls.go    when the proxy itself has not run

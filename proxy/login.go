@@ -91,8 +91,13 @@ func (s *session) adoptLogin() error {
 		return err
 	}
 	s.parser.LoggedIn()
+	s.awaitEarlierDebts()
 	return nil
 }
+
+// awaitEarlierDebts is called when the session has got its login. The debts of that user can now be paid, and must be known before
+// the first command.
+func (s *session) awaitEarlierDebts() { s.port.ledger.noteLogin(s.login).await(readWait) }
 
 // atCurrent calls try for the current controller until it succeeds, a login is rejected, or patience has run out.
 func (s *session) atCurrent(try func(*attempt) error) error {

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -60,7 +61,7 @@ func (s *session) owe(c *command) retry.Fault {
 			break
 		}
 		if !sent().After(time.Time{}) {
-			s.port.lose("it was sent before the proxy had started, at an unknown time")
+			s.port.lose(1, "it was sent before the proxy had started, at an unknown time")
 			continue
 		}
 		d := debt{key: string(op.Key.Text), cutoffs: cutoffs{before: sent()}}
@@ -68,9 +69,9 @@ func (s *session) owe(c *command) retry.Fault {
 		if deletes(op) || c.NoReply() {
 			d.lastingBefore = d.before
 		}
-		if s.port.owe(s.login, d) {
-			owes = true
-		}
+		written, ok := s.port.owe(s.login, d)
+		owes = owes || ok
+		s.out.debts = cmp.Or(written, s.out.debts)
 	}
 	if !owes || c.Fault().LeavesDoubt() {
 		return c.Fault()
@@ -159,20 +160,27 @@ func (pt *port) debtsOf(commands []command) map[login][]debt {
 	return found
 }
 
-// owe records a debt, and returns false if it is lost instead.
-func (pt *port) owe(as login, d debt) bool {
-	added := pt.debts.add(as, d)
-	if !added {
-		pt.lose("too many writes have failed; raise memory-limit")
+// owe records a debt, and returns false if it is lost instead. written is the pass that stores it on disk, if any.
+func (pt *port) owe(as login, d debt) (written *pass, ok bool) {
+	isInMemory := pt.debts.add(as, d)
+	written = pt.ledger.add(as, queued{d, isInMemory})
+	switch {
+	case isInMemory || written != nil:
+		return written, true
+	case pt.ledger == nil:
+		pt.lose(1, "too many writes have failed; set state-dir, or raise memory-limit")
+	default:
+		pt.lose(1, "too many writes have failed, and the disk of state-dir is too slow for them")
 	}
-	return added
+	return nil, false
 }
 
-// lose reports a debt that will not be paid. It logs at most one in each period of calm.
-func (pt *port) lose(why string) {
-	pt.proxy.counts.lost.Add(1)
+// lose reports debts that will not be paid. It logs at most once in each period of calm.
+func (pt *port) lose(count int, why string) {
+	pt.proxy.counts.lost.Add(uint64(count))
 	last := pt.lostAt.Load()
-	if last == nil || time.Since(*last) > calm {
+	isCalm := last == nil || time.Since(*last) > calm
+	if count > 0 && isCalm {
 		pt.lostAt.Store(new(time.Now()))
 		pt.log.Warn("cannot remove the old value of a failed write", zap.String("reason", why))
 	}

@@ -45,6 +45,7 @@ type port struct {
 	claims  claims
 	moves   atomic.Uint64
 	debts   *debts
+	ledger  *ledger                   // nil without Options.Debts
 	lostAt  atomic.Pointer[time.Time] // when a lost debt was last logged
 
 	mu          sync.Mutex    // guards the rest, and the changes of current
@@ -57,6 +58,7 @@ func newPort(p *Proxy, given Port) *port {
 	pt := &port{proxy: p, listeners: given.Listeners, addrs: given.Controllers, started: make(chan struct{})}
 	pt.log, pt.names = p.o.Log.With(zap.String("listen", pt.name())), make([]name, len(pt.addrs))
 	pt.debts = newDebts(p.o.Memory / debtShare / int64(len(p.o.Ports)))
+	pt.ledger = newLedger(pt, p.o.Debts)
 	pt.restore(p.o.Former.Ports)
 	pt.logins.Store(protocol.OptionalLogins)
 	pt.keys.Store(protocol.AnyKeys)

@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/internal/transport/lookup"
 	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/proxy/cache"
+	"github.com/attunekv/attune/proxy/debtfile"
 	"github.com/attunekv/attune/proxy/reload"
 	"github.com/attunekv/attune/proxy/retry"
 )
@@ -47,6 +48,8 @@ type Options struct {
 	// Memory limits the bytes of all requests and responses that are too large for the buffers of their connection. The
 	// keys of failed writes may take a quarter as much again, and so may the responses that wait in the trunks.
 	Memory int64
+	// Debts is where the keys of failed writes outlast the process. If it is nil, a stop or a reload forgets them.
+	Debts *debtfile.Dir
 	// Cache is the memory for copies of items, in bytes; 0 means none. Such copies need Linux, or a LeaseClock.
 	Cache int64
 	// LeaseClock, unless it is nil, replaces the clock that times these copies.
@@ -109,6 +112,7 @@ func (p *Proxy) Serve(ctx context.Context) {
 	running, abort := context.WithCancel(context.WithoutCancel(ctx))
 	var following sync.WaitGroup
 	all := &sessions{proxy: p, serving: ctx, running: running}
+	defer p.openLedgers()()
 	p.restoreDebts(p.o.Former)
 	all.restore(p.o.Former)
 	p.o.Former = reload.State{} // its buffers now belong to the sessions
@@ -142,6 +146,26 @@ func (p *Proxy) Serve(ctx context.Context) {
 	following.Wait()
 	p.trunks.Wait()
 	p.names.Close()
+}
+
+// openLedgers reads the debts that an earlier process has left, and keeps the files up to date until stop is called.
+func (p *Proxy) openLedgers() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	if p.o.Debts != nil {
+		p.warnOfUnusedFiles()
+		for _, pt := range p.ports {
+			running.Go(func() { pt.ledger.run(ctx) })
+			pt.ledger.noteLogin(login{}).await(readWait)
+		}
+	}
+	return func() {
+		cancel()
+		running.Wait()
+		for _, pt := range p.ports {
+			pt.logUnpaid()
+		}
+	}
 }
 
 // Try returns nil once the proxy could replace [Options.Former] without harm, or when ctx ends why it cannot. It serves no client, and takes the place of Serve.

@@ -261,6 +261,7 @@ var templateChanges = map[string][][2]string{
 	"attune-proxy": {
 		{"Description=attune proxy\n", "Description=attune proxy for the group %i\nRequires=attune-proxy@%i.socket\n"},
 		{"/etc/attune/proxy.ini", "/etc/attune/proxy-%i.ini"},
+		{"StateDirectory=attune-proxy\n", "StateDirectory=attune-proxy/%i\n"},
 		{"# Unix sockets belong below /run/attune-proxy.\nRuntimeDirectory=attune-proxy\nRuntimeDirectoryPreserve=yes\n", ""},
 		{"WantedBy=multi-user.target\n", "WantedBy=multi-user.target\nAlso=attune-proxy@%i.socket\n"},
 	},

@@ -11,13 +11,19 @@ spec:
     metadata:
       labels: {app: shop}
     spec:
+      volumes:
+        # It keeps the keys of failed writes if the proxy restarts, but ends with the pod.
+        - name: attune-proxy
+          emptyDir: {}
       initContainers:
         # With restartPolicy, this container starts before the application, and stops after it.
         - name: attune-proxy
           image: registry.example.com/attune:v1
           restartPolicy: Always
           # The headless Service has an address for each pod. The Service "cache" would hide them.
-          args: [proxy, --admin, "0.0.0.0:9190", --memory-limit, 64MiB, "cache-peers:11211"]
+          args: [proxy, --admin, "0.0.0.0:9190", --memory-limit, 64MiB, --state-dir, /state, "cache-peers:11211"]
+          volumeMounts:
+            - {name: attune-proxy, mountPath: /state}
           # Not /readyz: an outage of the cache must not stop the application.
           startupProbe:
             httpGet: {path: /healthz, port: 9190}

@@ -1,0 +1,196 @@
+package proxy
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/proxy/debtfile"
+)
+
+// With a state directory, the debts of a port are in files, and its memory has as many of them as fit. One goroutine does all I/O, in
+// passes (ledger_pass.go), so that a disk that hangs holds up no client for long. See docs/design/proxy.md.
+
+const (
+	// FileShare multiplies [Options.Memory] to give the limit for [Options.Debts].
+	FileShare = 4
+	// maxUnwritten limits the debts that wait for the disk, in bytes of memory.
+	maxUnwritten = 8 << 20
+	// syncWait is how long clients wait for a pass that writes their debts.
+	syncWait = 100 * time.Millisecond
+	// readWait is how long clients wait for a pass that reads the debts of an earlier process.
+	readWait = 2 * time.Second
+)
+
+// ledger keeps the debts of a port in files.
+type ledger struct {
+	port   *port
+	dir    *debtfile.Dir
+	wanted chan struct{} // wakes run
+
+	mu        sync.Mutex // guards the rest
+	accounts  map[string]*account
+	unwritten int64 // in bytes of memory
+	next      *pass // nil unless a pass was asked for
+}
+
+// account is the file of one user, whose name is empty for the clients without a login of their own.
+type account struct {
+	// ledger.mu guards these.
+	payer   *login // pays the debts that are read from the file. It is nil until the user has logged in, as no file has a password.
+	opening *pass  // reads the file after that login
+	changes changes
+
+	window window // only passes use it
+}
+
+// changes are what has happened to an account since the last pass began.
+type changes struct {
+	queue      []queued
+	hasDropped bool    // a debt has not fitted into the queue
+	rejected   []login // these are no longer valid
+}
+
+// queued is a debt that waits to be appended.
+type queued struct {
+	debt
+	isInMemory bool
+}
+
+// pass brings the files and the memory up to date with all that has happened before it was asked for.
+type pass struct {
+	askedAt time.Time
+	done    chan struct{}
+	// isExact is set if the process may end after it. It then leaves no debt in the files that has ended, unless some are not in memory.
+	isExact bool
+}
+
+// await returns when p is done, or is older than limit. So while the disk hangs, only the first clients wait. p may be nil.
+func (p *pass) await(limit time.Duration) {
+	if p == nil {
+		return
+	}
+	select {
+	case <-p.done:
+	case <-time.After(limit - time.Since(p.askedAt)):
+	}
+}
+
+// newLedger returns the ledger of a port, or nil if dir is nil. noteLogin, add, update and settle then do nothing.
+func newLedger(pt *port, dir *debtfile.Dir) *ledger {
+	if dir == nil {
+		return nil
+	}
+	l := &ledger{port: pt, dir: dir, wanted: make(chan struct{}, 1), accounts: make(map[string]*account)}
+	for _, f := range dir.Found {
+		if f.Listen != pt.name() {
+			continue
+		}
+		l.accounts[f.User] = &account{window: window{file: f}}
+		if f.User != "" {
+			pt.log.Info("the old values of failed writes are removed at the next login of their user", zap.String("user", f.User))
+		}
+	}
+	return l
+}
+
+// warnOfUnusedFiles logs the files whose debts no port pays.
+func (p *Proxy) warnOfUnusedFiles() {
+	for _, f := range p.o.Debts.Found {
+		if !slices.ContainsFunc(p.ports, func(pt *port) bool { return pt.name() == f.Listen }) {
+			p.o.Log.Warn("the old values of failed writes stay until their address is in listen again", zap.String("listen", f.Listen), zap.String("file", f.Path))
+		}
+	}
+	for _, path := range p.o.Debts.Unknown {
+		p.o.Log.Warn("the old values of failed writes stay, as another release has stored their keys", zap.String("file", path))
+	}
+}
+
+// noteLogin is called for a valid login. It returns the pass that reads the debts of its user from an earlier process, or nil.
+func (l *ledger) noteLogin(as login) *pass {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	a := l.accounts[as.user]
+	if a == nil {
+		return nil
+	}
+	if a.payer == nil {
+		a.opening = l.askLocked()
+	}
+	a.payer = &login{user: as.user, password: as.password}
+	return a.opening
+}
+
+// add returns the pass that writes a debt, or nil if none will.
+func (l *ledger) add(as login, d queued) *pass {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	a := l.accountLocked(as.user)
+	a.payer = &login{user: as.user, password: as.password}
+	if l.unwritten+d.size() > maxUnwritten {
+		a.changes.hasDropped = true
+		return nil
+	}
+	l.unwritten += d.size()
+	a.changes.queue = append(a.changes.queue, d)
+	return l.askLocked()
+}
+
+func (l *ledger) accountLocked(user string) *account {
+	if l.accounts[user] == nil {
+		l.accounts[user] = &account{window: window{file: l.dir.New(debtfile.Owner{Listen: l.port.name(), User: user})}}
+	}
+	return l.accounts[user]
+}
+
+// reject is called when a login with debts is no longer valid. The pass that it returns leaves these to the next login of the user.
+func (l *ledger) reject(as login) *pass {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	a := l.accountLocked(as.user)
+	if !slices.Contains(a.changes.rejected, as) {
+		a.changes.rejected = append(a.changes.rejected, as)
+	}
+	if a.payer != nil && *a.payer == as {
+		a.payer = nil
+	}
+	return l.askLocked()
+}
+
+// update asks for a pass, as debts may have ended.
+func (l *ledger) update() {
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.askLocked()
+}
+
+// settle returns a pass after which the process may end.
+func (l *ledger) settle() *pass {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.askLocked().isExact = true
+	return l.next
+}
+
+// askLocked returns a pass that has not begun yet.
+func (l *ledger) askLocked() *pass {
+	if l.next == nil {
+		l.next = &pass{askedAt: time.Now(), done: make(chan struct{})}
+		l.wanted <- struct{}{}
+	}
+	return l.next
+}
