@@ -91,8 +91,20 @@ func TestProxySidecarHasValidArguments(t *testing.T) {
 	if err := yaml.Unmarshal([]byte(textOf(t, "../../deploy/kubernetes/examples/sidecar.yaml")), &deployment); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := resolveProxy(deployment.Spec.Template.Spec.Sidecars[0].Args[1:]); err != nil {
-		t.Error(err)
+	if s, err := resolveProxy(deployment.Spec.Template.Spec.Sidecars[0].Args[1:]); err != nil || s.StateDir == "" {
+		t.Errorf("the settings are %+v: %v", s, err)
+	}
+}
+
+func TestProxyUsesTheStateDirectoryOfItsUnit(t *testing.T) {
+	if unit := textOf(t, "../../deploy/systemd/attune-proxy.service"); !strings.Contains(unit, "\nStateDirectory=") {
+		t.Error("the unit has no state directory")
+	}
+	t.Setenv("STATE_DIRECTORY", "/var/lib/first:/var/lib/second")
+	for args, want := range map[string]string{"a:1": "/var/lib/first", "--state-dir /srv/own a:1": "/srv/own"} {
+		if s, err := resolveProxy(strings.Fields(args)); err != nil || s.StateDir != want {
+			t.Errorf("attune proxy %s has the settings %+v: %v", args, s, err)
+		}
 	}
 }
 

@@ -7,7 +7,7 @@ spec:
       initContainers:
         - name: attune-proxy
           # The certificate of the controllers must name cache-peers.
-          args: [proxy, --admin, "0.0.0.0:9190", --memory-limit, 64MiB, --tls-ca, /etc/attune/tls/ca.crt, "tls:cache-peers:11211"]
+          args: [proxy, --admin, "0.0.0.0:9190", --memory-limit, 64MiB, --state-dir, /state, --tls-ca, /etc/attune/tls/ca.crt, "tls:cache-peers:11211"]
           volumeMounts:
             - {name: cache-ca, mountPath: /etc/attune/tls}
       volumes:
