@@ -84,7 +84,7 @@ func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []att
 	for i := range ops {
 		first, last := to.First, to.First+to.ShardCount()-1
 		if ops[i].Verb != attune.Flush && string(ops[i].Key.Text) != shard.VersionKey {
-			first = rt.Table().numberIn(to, &ops[i].Key)
+			first = rt.Table().NumberIn(to, &ops[i].Key)
 			last = first
 		}
 		for number := first; number <= last; number++ {

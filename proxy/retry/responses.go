@@ -1,6 +1,7 @@
 package retry
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/attunekv/attune/internal/report/failure"
@@ -13,6 +14,9 @@ type results struct {
 	awaited  int       // that of the command whose response comes next
 	// overtaken is the index up to which overtake has dealt with the commands.
 	overtaken int
+	// deferred is the index from which the controller has executed no command, because an earlier write has failed in
+	// another keyspace. It is 0 if there is no such index.
+	deferred int
 
 	fault     Fault // the last one that was not passed on
 	broken    error // why there is no link, if that has ended the attempt
@@ -122,6 +126,9 @@ func (r *Round[C]) takeFailure(f Fault, hasSeveralKeys bool) Action {
 		if c.progress != bound && (r.isFinal || results.hopeless) {
 			c.Fail(passedOver)
 		}
+	case hasNumber && f.is(failure.Deferred) && results.awaited > results.sentFrom:
+		c.skip(hasSeveralKeys)
+		results.deferred = cmp.Or(results.deferred, results.awaited)
 	case !r.mayRepeat(c, f):
 		r.giveUpOn(c, f)
 		r.overtake()

@@ -221,7 +221,8 @@ func (r *Round[C]) goOn(e *Event[C]) Action {
 		r.port.History().numbersRefused.set(r.now)
 	}
 	refusedOnlyNumbers := results.noReceipt && !results.fault.exists() && !r.repeats()
-	if refusedOnlyNumbers {
+	onlyDeferredLeft := results.deferred > 0 && r.settled >= results.deferred && results.broken == nil
+	if refusedOnlyNumbers || onlyDeferredLeft {
 		return r.tryFrom(a.At, e)
 	}
 	if !results.wasLinkStale() { // a connection may end while its controller lives
@@ -278,7 +279,8 @@ func (r *Round[C]) untried() (c C) {
 }
 
 // giveUp fails the pending commands. Those that no controller has had a chance to execute get one more attempt:
-// the writes that were skipped, and the reads after the first, as other keys may be served.
+// the writes that were skipped, and the reads after the first, as other keys may be served. The writes that were deferred get
+// an attempt whenever the writes before them are given up.
 func (r *Round[C]) giveUp() {
 	why := r.fault()
 	r.defeatsFor(why).note(why, r.now)
@@ -289,7 +291,11 @@ func (r *Round[C]) giveUp() {
 		r.gaveUp = why
 	}
 	lastChance := !r.isFinal && why != Alone
-	for i, c := range r.rest() {
+	concerned := r.rest()
+	if r.results.deferred > r.settled {
+		concerned = r.commands[r.settled:r.results.deferred]
+	}
+	for i, c := range concerned {
 		untried := c.progress == skipped || (r.kind == Reads && i > 0)
 		if c.Pending() && !(lastChance && untried) {
 			c.Fail(cmp.Or(c.fault, why))

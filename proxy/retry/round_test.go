@@ -58,6 +58,7 @@ var (
 	answer   = event{Kind: Answer}
 	lost     = event{Kind: Lost, Err: io.EOF}
 	diskFull = failureOf(failure.LeaderDiskFull)
+	deferred = failureOf(failure.Deferred)
 )
 
 func commandsOf(kind Kind, count int) (commands []*Command) {
@@ -135,6 +136,12 @@ func TestStories(t *testing.T) {
 		"a controller that refuses only the numbers gets the write without": {
 			once: protocol.OnceAll, kind: Writes, count: 1, responses: []event{failureOf(failure.NoReceipt), answer},
 			want: "send to a with numbers, send to a, pass"},
+		"a write for another keyspace follows the repetition": {
+			once: protocol.OnceAll, kind: Writes, count: 2, responses: []event{diskFull, deferred, answer},
+			want: "send to a with numbers, send to b with numbers, pass, pass"},
+		"or a failure that is not repeated": {
+			once: protocol.OnceAll, kind: Writes, count: 2, responses: []event{failureOf(failure.BackendBusy), deferred, answer},
+			want: "send to a with numbers, fail 0, send to a with numbers, pass"},
 		"a flush gets no number": {
 			once: protocol.OnceAll, kind: Flushes, count: 1, responses: []event{answer}, want: "send to a, pass"},
 		"a multi-get goes on elsewhere": {
@@ -188,7 +195,7 @@ func TestWhenAnAttemptStopsWaiting(t *testing.T) {
 // Whatever the controllers and the links do, each command is settled once, in its order and in time, and no write is executed twice.
 func TestRandomRounds(t *testing.T) {
 	responses := []event{answer, {Kind: LongAnswer}, {Kind: Part}, lost, {Kind: Lost, Err: ErrSilent}, {Kind: Lost, Err: ErrStuck}, diskFull,
-		failureOf(failure.NoHolder), failureOf(failure.ExecutorLost), failureOf(failure.Skipped), failureOf(failure.NoReceipt)}
+		failureOf(failure.NoHolder), failureOf(failure.ExecutorLost), failureOf(failure.Skipped), failureOf(failure.NoReceipt), deferred}
 	rapid.Check(t, func(t *rapid.T) {
 		port := newCluster(protocol.OnceAll)
 		kind := rapid.SampledFrom([]Kind{Reads, Writes, Touches, Flushes}).Draw(t, "kind")

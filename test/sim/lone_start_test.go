@@ -11,7 +11,7 @@ import (
 func TestSimLastMachineRestartsAndServesTheCache(t *testing.T) {
 	for _, shards := range []int{1, 2} {
 		t.Run(fmt.Sprint(shards), func(t *testing.T) {
-			s := recipe(sessionsRecipe)
+			s := sessionsBesideEventualKeys()
 			s.shards = shards
 			simulate(t, s, func(w *world) {
 				last := w.n(3)

@@ -23,6 +23,13 @@ const (
 // recipe returns the cluster of a recipe.
 func recipe(heading string) shape { return planOfPage("topics/recipes.md", heading).shape }
 
+// sessionsBesideEventualKeys is the recipe for sessions and locks, but all other keys are eventual.
+func sessionsBesideEventualKeys() shape {
+	s := recipe(sessionsRecipe)
+	s.level = eventual
+	return s
+}
+
 func TestSimRecipeForTwoMachines(t *testing.T) {
 	simulate(t, recipe(twoMachinesRecipe), func(w *world) {
 		items := w.fill(w.n(2), "both", 20, "v")
@@ -115,6 +122,6 @@ func TestSimRecipeForSessionsAndLocks(t *testing.T) {
 		w.partition(w.n(3))
 		time.Sleep(10 * time.Second)
 		w.must(noKeys("granted twice", w.grantedTwice(keys("lock:", 5), w.machines...)))
-		w.fill(w.n(3), "cached", 5, "v")
+		w.fill(w.n(1), "cached", 5, "v")
 	})
 }

@@ -23,6 +23,8 @@ func recommendedClusters() []plan {
 	}
 	regions := planOfPage("topics/recipes.md", regionsRecipe)
 	regions.regionSize = 2
+	mixed := planOfPage("topics/recipes.md", sessionsRecipe)
+	mixed.level = eventual // the recipe mentions eventual pages, and a seed has no other way to get them
 	return []plan{
 		readme(linearizable, 0),
 		readme(linearizable, 1),
@@ -32,6 +34,7 @@ func recommendedClusters() []plan {
 		planOfPage("topics/recipes.md", twoMachinesRecipe),
 		regions,
 		planOfPage("topics/recipes.md", sessionsRecipe),
+		mixed,
 	}
 }
 

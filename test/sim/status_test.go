@@ -8,7 +8,7 @@ import (
 )
 
 func TestSimClocksAndTombstonesAreShownWithKeyspaces(t *testing.T) {
-	simulate(t, recipe(sessionsRecipe), func(w *world) {
+	simulate(t, sessionsBesideEventualKeys(), func(w *world) {
 		time.Sleep(10 * time.Second)
 		stats := w.stats(w.n(1))
 		if !strings.HasPrefix(stats["copy_n2"], "equal 0 0 ") || stats["tombstones"] != "0" || stats["clock_skew_ms"] == "" {
@@ -37,7 +37,7 @@ func TestSimMemberIsMissedAfterARestart(t *testing.T) {
 }
 
 func TestSimUnreadyControllerNamesItsKeyspaces(t *testing.T) {
-	simulate(t, recipe(sessionsRecipe), func(w *world) {
+	simulate(t, sessionsBesideEventualKeys(), func(w *world) {
 		w.partition(w.n(1))
 		time.Sleep(20 * time.Second)
 		w.requireText(w.n(1), "/readyz", `503 keyspaces "session:", "lock:" fail: `)

@@ -35,7 +35,7 @@ func TestSimLevelChangesAsTheManualSays(t *testing.T) {
 	for name, s := range map[string]shape{
 		"two machines": recipe(twoMachinesRecipe),
 		"regions":      recipe(regionsRecipe),
-		"sessions":     recipe(sessionsRecipe),
+		"sessions":     sessionsBesideEventualKeys(),
 		"config.ini":   {level: eventual, controllers: 3, keyspaces: "lock: level=linearizable, img: memory=50%"},
 	} {
 		t.Run(name, func(t *testing.T) {

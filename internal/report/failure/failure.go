@@ -61,6 +61,7 @@ var (
 	DiskHangs      = define(NotExecuted, "not ready: the disk hangs")
 	ProxyAlone     = define(NotExecuted, "not executed: the proxy reaches no controller")
 	Skipped        = define(NotExecuted, "not executed: an earlier write of the pipeline has failed")
+	Deferred       = define(NotExecuted, "not executed: an earlier write of the pipeline has failed in another keyspace")
 	OldValue       = define(NotExecuted, "not executed: the proxy has yet to remove the old value of a failed write")
 
 	LeaderDiskFull = define(Refused, "a disk is full: see the log of the controller that leads")

@@ -1,0 +1,123 @@
+package sim
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/lab/history"
+)
+
+// handOverLock has a client write a value and release its lock in one pipeline, just after a fault has begun. Another client
+// takes the lock at a healthy controller as soon as it can, and must read that value.
+func (w *world) handOverLock(holder *pipeline, healthy *machine, key string, fault func()) {
+	w.t.Helper()
+	lock := "lock:" + key
+	w.must(holder.ask("add "+lock+" 0 0 1\r\nx\r\nset "+key+" 0 0 3\r\nold\r\n", "STORED\r\nSTORED\r\n"))
+	fault()
+	released := make(chan error, 1)
+	go func() {
+		released <- holder.ask("set "+key+" 0 0 3\r\nnew\r\ndelete "+lock+"\r\n", "STORED\r\nDELETED\r\n")
+	}()
+	next := w.connect(healthy)
+	defer next.Close()
+	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(time.Millisecond) {
+		if next.Do(history.Op{Kind: history.Get, Key: lock}, 0).Status == history.Miss {
+			break
+		}
+	}
+	var read history.Outcome
+	w.await("the next holder reads", func() error {
+		read = w.do(healthy, history.Op{Kind: history.Get, Key: key})
+		if read.Status != history.Hit {
+			return fmt.Errorf("it gets %v", read)
+		}
+		return nil
+	})
+	w.must(<-released)
+	if read.Value != "new" {
+		w.t.Errorf("the lock is free at %v, and %s is %q", healthy, key, read.Value)
+	}
+}
+
+// Only the way from the writer's controller to one peer is slow, so the reader is not held up.
+func TestSimReleaseOfALockFollowsTheWriteBeforeIt(t *testing.T) {
+	for _, shards := range []int{1, 3} {
+		t.Run(fmt.Sprint("shards=", shards), func(t *testing.T) {
+			s := recipe(sessionsRecipe)
+			s.shards = shards
+			simulate(t, s, func(w *world) {
+				w.eachPair(func(at, harmed, healthy *machine) {
+					holder := w.pipeline(at)
+					defer holder.Close()
+					for _, key := range keys(fmt.Sprint(at, harmed), shards) {
+						w.handOverLock(holder, healthy, key, func() {
+							w.cut(at, harmed)
+							time.AfterFunc(80*time.Millisecond, w.net.Heal)
+						})
+						time.Sleep(time.Second)
+					}
+				})
+			})
+		})
+	}
+}
+
+// The write fails at the proxy's controller, which can still reach the leader of the lock.
+func TestSimReleaseOfALockFollowsARepeatedWrite(t *testing.T) {
+	for _, shards := range []int{1, 3} {
+		t.Run(fmt.Sprint("shards=", shards), func(t *testing.T) {
+			s := recipe(sessionsRecipe)
+			s.shards = shards
+			simulate(t, s, func(w *world) {
+				proxies := w.startProxies()
+				w.eachPair(func(at, harmed, healthy *machine) {
+					holder := w.pipelineTo(proxies[slices.Index(w.machines, at)])
+					defer holder.Close()
+					w.handOverLock(holder, healthy, fmt.Sprint(at, harmed), func() { w.cut(at, harmed) })
+					w.heal()
+					w.awaitHealthy()
+					time.Sleep(10 * time.Second) // until the leaders are in their places
+				})
+			})
+		})
+	}
+}
+
+// eachPair calls f for each order of three machines.
+func (w *world) eachPair(f func(first, second, third *machine)) {
+	for _, first := range w.machines {
+		for _, second := range w.except(first) {
+			f(first, second, w.except(first, second)[0])
+		}
+	}
+}
+
+func TestSimProxyWritesToAKeyspaceBesideOneThatHasFailed(t *testing.T) {
+	everyLevel(t, orderedLevels[:1], shape{controllers: 3, shards: 1, keyspaces: "page: level=eventual"}, func(w *world) {
+		c := w.pipelineTo(w.startProxies()[0])
+		defer c.Close()
+		w.must(c.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n"))
+		w.kill(w.n(2), w.n(3))
+		time.Sleep(5 * time.Second)
+		const pairs = 20
+		for range 3 { // the proxy waits only for the first failure
+			began := time.Now()
+			c.SetDeadline(began.Add(patience))
+			_, err := io.WriteString(c, strings.Repeat("add other 0 0 1\r\nv\r\nset page:1 0 0 1\r\nv\r\n", pairs))
+			w.must(err)
+			for i := range 2 * pairs {
+				line, err := c.replies.ReadString('\n')
+				if want := []string{"SERVER_ERROR ", "STORED"}[i%2]; !strings.HasPrefix(line, want) {
+					w.t.Fatalf("command %d gets %q: %v", i, line, err)
+				}
+			}
+			if took := time.Since(began); took > 3*time.Second {
+				w.t.Errorf("the pipeline has taken %v", took)
+			}
+		}
+	})
+}
