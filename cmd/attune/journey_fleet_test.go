@@ -118,14 +118,14 @@ func TestFullFleetGrowsAndGetsAKeyspace(t *testing.T) {
 	f.serve(3, serve)
 	fill(4)
 	grow := regexp.MustCompile(`attune (shards --client-hashing) '(.+)(\?.+)'`).FindStringSubmatch(f.page("client-hashing.md"))
-	operate(grow[1]+" "+grow[2]+","+f.addr(3, 11211)+grow[3], "Items evicted to make room: [1-9]")
+	operate(grow[1]+" "+grow[2]+","+f.addr(3, 11211)+grow[3]+" --evict", "Items evicted to make room: [1-9]")
 	// The old shards and the moves of the new ones take memory for about a second more, so a first pass may fill only half of it.
 	attunetest.Eventually(t, "the items take most of the 64 MiB that two copies leave", func() bool {
 		fill(4)
 		out, _, _ := run(t, "", "keyspace", "--server", f.addr(0, 11211))
 		return regexp.MustCompile(` (4[5-9]|[56]\d) MiB `).MatchString(out)
 	})
-	operate(regexp.MustCompile(`keyspace set img: .+`).FindString(f.page("keyspaces.md")), "Items evicted to make room: [1-9]")
+	operate(regexp.MustCompile(`keyspace set img: .+`).FindString(f.page("keyspaces.md"))+" --evict", "Items evicted to make room: [1-9]")
 	operate("show", `keyspaces, percent full: img: \d+, "" \d\d`)
 }
 

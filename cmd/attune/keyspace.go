@@ -44,10 +44,10 @@ flush-all, client-hashing, max-staleness, when-behind and fallback. An empty val
 restores the default. docs/topics/keyspaces.md explains each option.
 
 If you add a keyspace, or change its level, backend, client-hashing or number of shards, its items
-are copied to new shards, at repair-rate. A full cache first evicts its coldest items to make room
-for the copies. Every two seconds, the command prints how many items are copied, an estimate of
-their total, the rate, and the time left. At the end, commands for these keys wait for a moment, and
-then go to the new shards.
+are copied to new shards, at repair-rate. With --evict, a full cache first evicts its coldest items
+to make room for the copies. Every two seconds, the command prints how many items are copied, an
+estimate of their total, the rate, and the time left. At the end, commands for these keys wait for a
+moment, and then go to the new shards.
 
 All controllers must run. If a controller fails meanwhile, the keyspaces stay as they were. In a
 cluster that has never used shards or keyspaces, the command runs attune shards 1 first.`,
@@ -90,7 +90,7 @@ func keyspaceAction(cmd *cobra.Command) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		err = connect.Post(cmd.Context(), &at, "/keyspaces", form, &begun)
+		err = postChange(cmd, &at, "/keyspaces", form, &begun)
 		if err != nil || begun.Change == 0 {
 			return err
 		}

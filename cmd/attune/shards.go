@@ -30,7 +30,7 @@ only some of the keys. Clients keep working. NUMBER applies to the keyspace "", 
 that belong to no other keyspace.
 
 All items are copied to the new shards, at repair-rate, so the cluster holds each item twice for a
-while. To make room, a full cache first evicts its coldest items, which can be more than half of
+while. With --evict, a full cache first evicts its coldest items, which can be more than half of
 them. With eviction = none, the command is refused if the copies do not fit. Every two seconds, it
 prints how many items are copied, the rate, and the time left. At the end, commands wait for a
 moment, and then go to the new shards.
@@ -78,7 +78,7 @@ func changeShards(cmd *cobra.Command, at *admin.Client, form url.Values) error {
 		Resharding bool
 		Change     uint64
 	}
-	if err := connect.Post(cmd.Context(), at, "/shards", form, &begun); err != nil {
+	if err := postChange(cmd, at, "/shards", form, &begun); err != nil {
 		return err
 	}
 	done, wanted := "Replicas are added or removed as needed: see attune show shards.", form.Get("shards")
@@ -144,7 +144,7 @@ func setClientHashing(cmd *cobra.Command, at *admin.Client, text string) error {
 	}
 	for _, form := range forms {
 		var begun struct{ Change uint64 }
-		err := connect.Post(cmd.Context(), at, "/keyspaces", form, &begun)
+		err := postChange(cmd, at, "/keyspaces", form, &begun)
 		if err == nil {
 			_, err = awaitKeyspaces(cmd.Context(), at, begun.Change, cmd.ErrOrStderr())
 		}
@@ -163,7 +163,7 @@ func setClientHashing(cmd *cobra.Command, at *admin.Client, text string) error {
 // prepareKeyspaces does what attune shards 1 does, and returns the keyspaces afterwards.
 func prepareKeyspaces(cmd *cobra.Command, at *admin.Client) (keyspaces, error) {
 	fmt.Fprintln(cmd.ErrOrStderr(), "The cluster has no map of shards yet: running attune shards 1 first.")
-	if err := connect.Post(cmd.Context(), at, "/shards", url.Values{"shards": {"1"}}, new(struct{})); err != nil {
+	if err := postChange(cmd, at, "/shards", url.Values{"shards": {"1"}}, new(struct{})); err != nil {
 		return keyspaces{}, err
 	}
 	if err := awaitResharding(cmd.Context(), at, cmd.ErrOrStderr()); err != nil {

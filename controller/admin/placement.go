@@ -23,7 +23,8 @@ func (a *Server) serveShards(w http.ResponseWriter, r *http.Request) {
 	answerJSON(w, d)
 }
 
-// serveReshard answers POST /shards, with shards, replicas or both, for `attune shards`.
+// serveReshard answers POST /shards, with shards, replicas or both, for `attune shards`. A change that may evict
+// needs evict=1.
 func (a *Server) serveReshard(w http.ResponseWriter, r *http.Request) {
 	q, err := shardsChange(r)
 	if err != nil {
@@ -32,8 +33,11 @@ func (a *Server) serveReshard(w http.ResponseWriter, r *http.Request) {
 	}
 	var change uint64
 	s := a.c.Sharding()
+	if q.Shards != 0 || q.Replicas != 0 {
+		err = a.checkEvictions(r, q)
+	}
 	// Shards first: changing the replicas moves shards, which blocks keyspace changes.
-	if s != nil && q.Shards != 0 && q.Shards != a.keyspace(nil).Shards {
+	if err == nil && s != nil && q.Shards != 0 && q.Shards != a.keyspace(nil).Shards {
 		change, err = s.SetKeyspace(r.Context(), "", []string{fmt.Sprint("shards=", q.Shards)})
 	}
 	if err == nil {

@@ -131,7 +131,7 @@ func TestSimReshardingInterrupted(t *testing.T) {
 // So does a migration.
 func TestSimMigrationInterrupted(t *testing.T) {
 	interruptEachStep(t, shape{controllers: 3, shards: 2, durable: true}, config.Migration, migrationSteps, func(w *world) bool {
-		_, err := w.command(w.n(1), "/keyspaces", "action", "set", "prefix", "k:", "option", "shards=2")
+		_, err := w.command(w.n(1), "/keyspaces", "evict", "1", "action", "set", "prefix", "k:", "option", "shards=2")
 		return err == nil
 	})
 }

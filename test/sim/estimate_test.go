@@ -75,6 +75,37 @@ func TestSimChangeThatDoesNotFitEvictsNothing(t *testing.T) {
 	})
 }
 
+func TestSimChangeThatEvictsNeedsConsent(t *testing.T) {
+	fullCaches(t, func(w *world, fill func()) {
+		change := func(line string) error {
+			fields := strings.Fields(line)
+			_, err := w.command(w.n(2), fields[0], fields[1:]...)
+			return err
+		}
+		evicting := []string{"/shards shards 2"}
+		if w.sharded() {
+			w.must(change("/keyspaces action set prefix a option memory=30%")) // the cache is empty
+			time.Sleep(10 * time.Second)
+			evicting = append(evicting, "/keyspaces action set prefix sessions: option eviction=none option memory=50%", "/keyspaces action set prefix a option shards=2")
+		}
+		fill()
+		time.Sleep(5 * time.Second)
+		before := w.items()
+		for _, line := range evicting {
+			if err := change(line); !strings.Contains(fmt.Sprint(err), "evict=1") {
+				w.t.Errorf("%s: %v", line, err)
+			}
+		}
+		if w.sharded() {
+			w.must(change("/keyspaces action set prefix a option max-ttl=1h"))
+		}
+		time.Sleep(10 * time.Second)
+		if after := w.items(); after != before {
+			w.t.Errorf("%d of %d items are left", after, before)
+		}
+	})
+}
+
 func TestSimEstimatesAreNearTheEvictions(t *testing.T) {
 	fullCaches(t, func(w *world, fill func()) {
 		if !w.sharded() {

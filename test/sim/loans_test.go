@@ -295,7 +295,7 @@ var cutovers = []struct {
 }
 
 func beginMigration(w *world) error {
-	_, err := w.command(w.n(1), "/keyspaces", "action", "set", "prefix", "k:", "option", "shards=1")
+	_, err := w.command(w.n(1), "/keyspaces", "evict", "1", "action", "set", "prefix", "k:", "option", "shards=1")
 	return err
 }
 

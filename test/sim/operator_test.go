@@ -131,13 +131,13 @@ func (w *world) firstShard() status.ShardPlacement {
 
 // setReplicas is attune shards --replicas.
 func (w *world) setReplicas(m *machine, replicas int) error {
-	_, err := w.command(m, "/shards", "replicas", fmt.Sprint(replicas))
+	_, err := w.command(m, "/shards", "evict", "1", "replicas", fmt.Sprint(replicas))
 	return err
 }
 
 // reshard begins attune shards in a cluster with one shard.
 func (w *world) reshard(m *machine, shards, replicas int) error {
-	_, err := w.command(m, "/shards", "shards", fmt.Sprint(shards), "replicas", fmt.Sprint(replicas))
+	_, err := w.command(m, "/shards", "evict", "1", "shards", fmt.Sprint(shards), "replicas", fmt.Sprint(replicas))
 	return err
 }
 
@@ -157,9 +157,9 @@ func (w *world) setKeyspace(m *machine, prefix string, options ...string) error 
 	return w.changeKeyspace(m, form...)
 }
 
-// changeKeyspace begins the change that a form describes, and waits for the outcome.
+// changeKeyspace begins the change that a form describes, even if it evicts, and waits for the outcome.
 func (w *world) changeKeyspace(m *machine, form ...string) error {
-	response, err := w.command(m, "/keyspaces", form...)
+	response, err := w.command(m, "/keyspaces", append([]string{"evict", "1"}, form...)...)
 	if err != nil {
 		return err
 	}

@@ -71,7 +71,7 @@ func TestSimFailedRemovalLeavesNoCopies(t *testing.T) {
 						time.Sleep(settling)
 					}
 				}))
-				_, err := w.command(w.n(1), "/keyspaces", "action", "remove", "prefix", "a:")
+				_, err := w.command(w.n(1), "/keyspaces", "evict", "1", "action", "remove", "prefix", "a:")
 				w.must(err)
 				awaitItems(before + len(kept))
 				fail(w)

@@ -51,7 +51,7 @@ func (c Cluster) execute(ctx context.Context, s *State, step Step, g Goal) error
 	}
 	switch pod := p.admin.pod; step.Action {
 	case Reshard:
-		return c.post(ctx, p.admin, "/shards", url.Values{"shards": {strconv.Itoa(g.Shards)}, "replicas": {strconv.Itoa(g.Replicas)}})
+		return c.post(ctx, p.admin, "/shards", g.shardsForm())
 	case Withdraw, Restore:
 		patch := client.MergeFrom(pod.DeepCopy())
 		pod.Labels[clientsLabel] = strconv.FormatBool(step.Action == Restore)
@@ -72,4 +72,13 @@ func (c Cluster) scale(ctx context.Context, s *State, by int) error {
 	meta := metav1.ObjectMeta{Namespace: c.Namespace, Name: c.Name, ResourceVersion: s.version}
 	scale := &autoscalingv1.Scale{ObjectMeta: meta, Spec: autoscalingv1.ScaleSpec{Replicas: int32(len(s.Pods) + by)}}
 	return c.Client.SubResource("scale").Update(ctx, &appsv1.StatefulSet{ObjectMeta: meta}, client.WithSubResourceBody(scale))
+}
+
+// shardsForm returns the form of POST /shards for g, which is complete.
+func (g Goal) shardsForm() url.Values {
+	form := url.Values{"shards": {strconv.Itoa(g.Shards)}, "replicas": {strconv.Itoa(g.Replicas)}}
+	if g.AllowDataLoss {
+		form.Set("evict", "1")
+	}
+	return form
 }

@@ -18,6 +18,9 @@ type Estimate struct {
 	Partial bool `json:"partial,omitempty"`
 }
 
+// MayEvict reports whether the change needs the operator's consent: it evicts items, or that cannot be ruled out.
+func (e Estimate) MayEvict() bool { return e.Evicted > 0 || e.Partial }
+
 // KeyspaceChange is the progress of a change of the table.
 type KeyspaceChange struct {
 	ID      uint64 `json:"id"`               // later changes have higher ids; 0 if there was no change
