@@ -82,7 +82,7 @@ func TestSimChangeThatEvictsNeedsConsent(t *testing.T) {
 			_, err := w.command(w.n(2), fields[0], fields[1:]...)
 			return err
 		}
-		evicting := []string{"/shards shards 2"}
+		evicting := []string{"/shards shards 3"}
 		if w.sharded() {
 			w.must(change("/keyspaces action set prefix a option memory=30%")) // the cache is empty
 			time.Sleep(10 * time.Second)

@@ -53,7 +53,7 @@ func TestSimReleaseOfALockFollowsTheWriteBeforeIt(t *testing.T) {
 				w.eachPair(func(at, harmed, healthy *machine) {
 					holder := w.pipeline(at)
 					defer holder.Close()
-					for _, key := range keys(fmt.Sprint(at, harmed), shards) {
+					for _, key := range keys(at.name+harmed.name, shards) {
 						w.handOverLock(holder, healthy, key, func() {
 							w.cut(at, harmed)
 							time.AfterFunc(80*time.Millisecond, w.net.Heal)
@@ -77,7 +77,7 @@ func TestSimReleaseOfALockFollowsARepeatedWrite(t *testing.T) {
 				w.eachPair(func(at, harmed, healthy *machine) {
 					holder := w.pipelineTo(proxies[slices.Index(w.machines, at)])
 					defer holder.Close()
-					w.handOverLock(holder, healthy, fmt.Sprint(at, harmed), func() { w.cut(at, harmed) })
+					w.handOverLock(holder, healthy, at.name+harmed.name, func() { w.cut(at, harmed) })
 					w.heal()
 					w.awaitHealthy()
 					time.Sleep(10 * time.Second) // until the leaders are in their places
