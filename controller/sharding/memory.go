@@ -31,16 +31,11 @@ func (mgr *Manager) offerers() (ids []uint64) {
 	held := mgr.published.Load().Shards // read first, so that the map of the routing table lists all these shards
 	routes := mgr.table()
 	for _, sh := range held {
-		if space := routes.Map.Space(sh.Number); space != nil && offersDiffer(routes.Map, space) {
+		if routes.Map.Space(sh.Number) != nil {
 			ids = append(ids, routes.Holders(sh.Number)...)
 		}
 	}
 	return slices.DeleteFunc(ids, func(id uint64) bool { return id == mgr.id })
-}
-
-// offersDiffer reports whether holders with equal settings may offer different memory to a shard of a keyspace.
-func offersDiffer(m *placement.Map, space *placement.Space) bool {
-	return space.ShardCount() > 1 || len(m.Spaces) > 1 || m.Migration != nil
 }
 
 // lowestOffer returns the lowest offer of the other holders of a shard, or 0. A holder that has never
@@ -64,6 +59,30 @@ func (p *peerRooms) lowestOffer(rep *localReplica, assignments []placement.Assig
 		granted = bounded(offer, granted)
 	}
 	return granted
+}
+
+// needsPeersLimits reports whether the only shard of a cluster without a map must be kept within the memory limits of its peers.
+// A leader decides all evictions, and any voter may become the leader. At causal and eventual, the controller with the smallest
+// limit evicts by itself, unless eviction is none.
+func (set *Set) needsPeersLimits() bool {
+	sh := set.gate.Table().Here(0)
+	switch {
+	case sh == nil:
+		return false
+	case sh.Group != nil:
+		return sh.Group.Status().Role != "learner"
+	}
+	return !sh.Replica.Policy.Evicts()
+}
+
+// memoryLimit returns the memory-limit of a peer, or 0 if it has none. As with offers, a peer that does not respond does not keep
+// the others below their own limits.
+func (r *peerRoom) memoryLimit() int64 {
+	i := slices.IndexFunc(r.rooms, func(of status.Room) bool { return of.Limit == status.MemoryLimit })
+	if i < 0 || r.silent&status.WithRooms != 0 {
+		return 0
+	}
+	return r.rooms[i].Size
 }
 
 // bounded returns the lesser of a limit and a bound, which may be 0 for none.

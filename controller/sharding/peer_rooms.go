@@ -20,7 +20,8 @@ import (
 // This file follows the room that peers have. A controller asks only for what it acts on:
 //
 //   - the offers of the other holders of its shards: see memory.go
-//   - the rooms of all, if a shard over cache servers does not evict, or if all its own servers are down
+//   - the rooms of all, if a shard over cache servers does not evict, if all its own servers are down, or if its only
+//     shard needs their memory limits
 
 const (
 	// offersEvery is how often each holder is asked for its offers. Shards can outgrow the pool of a holder for about
@@ -39,6 +40,7 @@ type peerRooms struct {
 	of      map[uint64]*peerRoom // by the id of the controller
 	ownDown bool                 // all local shards have their values in servers that are down
 	lasting []*shard.Shard       // the local shards over cache servers that do not evict
+	bounded bool                 // see [Set.needsPeersLimits]
 }
 
 // peerRoom is what is known of one peer. A silent peer keeps its last offers and rooms.
@@ -77,9 +79,10 @@ func (set *Set) FollowRooms() {
 // checkOwnRooms records the local reasons to ask for rooms.
 func (set *Set) checkOwnRooms(lasting []*shard.Shard) {
 	own := set.own(set.env.Ctx, status.Request{Sections: status.WithRooms})
+	bounded := set.needsPeersLimits()
 	set.rooms.mu.Lock()
 	defer set.rooms.mu.Unlock()
-	set.rooms.lasting, set.rooms.ownDown = lasting, health.AllDown(own.Rooms)
+	set.rooms.lasting, set.rooms.ownDown, set.rooms.bounded = lasting, health.AllDown(own.Rooms), bounded
 	set.applyRoomsLocked()
 }
 
@@ -122,7 +125,7 @@ func (set *Set) requestRooms(due status.Sections, requests *sync.WaitGroup) {
 
 // roomPeersLocked returns the peers whose rooms are needed.
 func (set *Set) roomPeersLocked() []cluster.Member {
-	c, needed := set.env.Cluster.Load(), len(set.rooms.lasting) > 0 || set.rooms.ownDown
+	c, needed := set.env.Cluster.Load(), len(set.rooms.lasting) > 0 || set.rooms.ownDown || set.rooms.bounded
 	if c == nil || !needed {
 		return nil
 	}
@@ -175,14 +178,19 @@ func (r *peerRoom) mayHaveValues() bool {
 }
 
 // applyRoomsLocked sets serversDown, and limits the lasting shards to the smallest servers of their holders. Any holder
-// may accept a write, and without eviction a smaller one could not make room for it.
+// may accept a write, and without eviction a smaller one could not make room for it. It also limits the only shard to the
+// smallest memory of its holders.
 func (set *Set) applyRoomsLocked() {
 	p, table := &set.rooms, set.gate.Table()
 	allDown, smallest := p.ownDown, make(map[int]int64)
+	var leastMemory int64
 	for _, m := range set.roomPeersLocked() {
 		peer := cmp.Or(p.of[m.ID], new(peerRoom))
 		if m.Alive && peer.mayHaveValues() {
 			allDown = false
+		}
+		if limit := peer.memoryLimit(); limit > 0 {
+			leastMemory = bounded(limit, leastMemory)
 		}
 		for _, r := range peer.rooms {
 			for _, number := range r.Shards {
@@ -195,6 +203,9 @@ func (set *Set) applyRoomsLocked() {
 	p.serversDown.Store(allDown)
 	for _, sh := range p.lasting {
 		sh.Replica.Room.SetPeersSize(smallest[sh.Number])
+	}
+	if only := table.Here(0); only != nil {
+		only.Replica.Room.SetPeersLimit(leastMemory)
 	}
 }
 

@@ -2,6 +2,7 @@ package room
 
 import (
 	"cmp"
+	"sync"
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
@@ -45,6 +46,7 @@ type Account struct {
 	largest atomic.Int64                         // see Usage.Largest
 	pools   [Disk + 1]atomic.Pointer[membership] // by the kind of resource; nil before the first grant
 	bound   bound                                // in a backend with a capacity
+	sole    soleLimits
 
 	// Provisional is how many bytes of its memory the store will free if the limit is exceeded. They cause no eviction.
 	Provisional atomic.Int64
@@ -77,9 +79,32 @@ func (a *Account) Evicts() bool { return a.evicts() }
 // Limit is the memory limit, in bytes; 0 means no limit.
 func (a *Account) Limit() int64 { return a.limit.Load() }
 
+// soleLimits are the memory limits of a replica that is in no Pool, in bytes; 0 means no limit. The lesser one applies.
+type soleLimits struct {
+	mu         sync.Mutex
+	own, peers int64
+}
+
 // SetLimit sets the memory limit of a replica that is in no Pool.
 func (a *Account) SetLimit(bytes int64) {
-	all, alone := float64(bytes), &Holder{Account: a, Kind: Memory}
+	a.sole.mu.Lock()
+	defer a.sole.mu.Unlock()
+	a.sole.own = bytes
+	a.grantSoleLocked()
+}
+
+// SetPeersLimit bounds a replica that is in no Pool by the smallest memory limit of its peers, in bytes; 0 lifts the bound.
+func (a *Account) SetPeersLimit(bytes int64) {
+	a.sole.mu.Lock()
+	defer a.sole.mu.Unlock()
+	if a.sole.peers != bytes {
+		a.sole.peers = bytes
+		a.grantSoleLocked()
+	}
+}
+
+func (a *Account) grantSoleLocked() {
+	all, alone := float64(a.sole.own), &Holder{Account: a, Kind: Memory, Granted: a.sole.peers}
 	alone.Grant(Grant{Limit: all, Most: all, Share: all})
 }
 

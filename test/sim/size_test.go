@@ -1,11 +1,13 @@
 package sim
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // The index is too large for its sketch to be rebuilt at once. The writes after the flush reach n3 before the flush does.
@@ -48,6 +50,47 @@ func TestSimLoweredLimitIsReachedWithoutWrites(t *testing.T) {
 			w.near("the part of the items that is left", float64(w.figure(m, "curr_items"))/float64(before), 0.47, 0.06)
 		}
 	})
+}
+
+func TestSimSmallestMemoryLimitApplies(t *testing.T) {
+	const smallest = 16 << 20
+	layouts := map[string]shape{"one shard": {}, "a map with one shard": {keyspaces: `"" shards=1`}, "shards": {shards: 2}}
+	for name, s := range layouts {
+		for _, eviction := range []policy.Eviction{policy.Adaptive, policy.None} {
+			s.controllers = 3
+			s.tune = func(c *controller.Config) { c.MemoryLimit, c.Eviction = 4*smallest, eviction }
+			t.Run(fmt.Sprint(name, ", ", eviction), func(t *testing.T) {
+				levels := outerLevels
+				if !s.sharded() {
+					levels = allLevels
+				}
+				everyLevel(t, levels, s, func(w *world) {
+					writer := w.mostNeeded()
+					small := w.except(writer)[0]
+					setLimit := func(bytes int64) {
+						cfg := w.config(small)
+						cfg.MemoryLimit = bytes
+						w.must(small.process.node.Load().Reconfigure(cfg))
+						time.Sleep(2 * time.Second)
+					}
+					percentAfter := func(prefix string) int {
+						w.pour(writer, keys(prefix, 2*smallest/len(largeFiller)), largeFiller, 10, 20*time.Millisecond)
+						time.Sleep(settling)
+						return 100 * w.figure(small, "curr_items") * len(largeFiller) / smallest
+					}
+					setLimit(smallest)
+					w.requireText(writer, "/api/health", `["`+small.name+`"],"text":"the memory-limit of 16MiB is the smallest`)
+					if percent := percentAfter("first"); percent < 70 || percent > 100 {
+						w.t.Errorf("the items take %d%% of the smallest limit", percent)
+					}
+					setLimit(4 * smallest)
+					if percent := percentAfter("second"); percent < 250 {
+						w.t.Errorf("after it was raised, the items take %d%% of the former limit", percent)
+					}
+				})
+			})
+		}
+	}
 }
 
 // n3 misses more than the log holds, and installs the difference while writes go on. Then it restarts.

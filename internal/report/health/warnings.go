@@ -1,6 +1,10 @@
 package health
 
 import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -35,4 +39,25 @@ func (s *judgement) collectWarnings() {
 		}
 		s.Warnings[i].Controllers = append(s.Warnings[i].Controllers, t.Controller)
 	}
+	s.warnOfSmallestLimit()
+}
+
+// warnOfSmallestLimit names the memory-limit that applies, if those of the controllers differ.
+func (s *judgement) warnOfSmallestLimit() {
+	byLimit := make(map[int64][]string)
+	for _, r := range s.Rooms {
+		if r.Limit == status.MemoryLimit {
+			limit := cmp.Or(r.Size, math.MaxInt64)
+			byLimit[limit] = append(byLimit[limit], r.Controller)
+		}
+	}
+	if len(byLimit) < 2 {
+		return
+	}
+	least, where := slices.Min(slices.Collect(maps.Keys(byLimit))), "all controllers"
+	if s.Own.Sharded {
+		where = "all copies of the shards that are stored there"
+	}
+	text := fmt.Sprintf("the memory-limit of %dMiB is the smallest, so it applies to %s: give all controllers the same limit", least>>20, where)
+	s.Warnings = append(s.Warnings, Warning{Controllers: slices.Sorted(slices.Values(byLimit[least])), Text: text})
 }
