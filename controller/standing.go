@@ -17,7 +17,7 @@ func (n *Node) followDisks(c *cluster.Cluster) {
 	var slow slowness
 	for sleep.For(n.env.Ctx, standingEvery) {
 		slow.update(n.storage.DiskSpace.Slow(), n.env.Log)
-		c.SetDiskSlow(slow.why != nil)
+		c.SetDiskSlow(slow.why != nil || n.storage.DiskSpace.Stalling()) // once it is isolated, it cannot tell its peers why
 		was := c.Standing()
 		is, why := n.standing(c, slow)
 		if is >= cluster.Unready {

@@ -1,10 +1,15 @@
 package ordered
 
 import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // deputyEvery is how often the deputy looks at a write of the log.
@@ -71,4 +76,24 @@ func (e *Engine) diskRefusal(kind group.Kind) error {
 		return nil
 	}
 	return e.o.Disk.Stalled()
+}
+
+// noQuorum returns why no quorum responds: an error with [failure.DiskHangs] if this member's disk is stalled, or if too few voters
+// remain without those that have announced a slow disk. Otherwise it returns [group.ErrNoQuorum].
+func (e *Engine) noQuorum() error {
+	if err := e.o.Disk.Stalled(); errors.Is(err, failure.DiskHangs) {
+		return err
+	}
+	st := e.Status()
+	var slow []string
+	for _, m := range st.Members {
+		if announced, _ := e.cluster.Member(m.ID); m.Voter && announced.DiskSlow {
+			slow = append(slow, m.Name)
+		}
+	}
+	if len(slow) == 0 || st.Voters-len(slow) > st.Voters/2 {
+		return group.ErrNoQuorum
+	}
+	slices.Sort(slow)
+	return fmt.Errorf("%w, or is slow, at %s", failure.DiskHangs, strings.Join(slow, ", "))
 }

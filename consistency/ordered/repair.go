@@ -237,7 +237,7 @@ func (e *Engine) Due(expires int64) bool {
 func (e *Engine) expire(ctx context.Context, deadline time.Time, key attune.Key, item attune.Item) (attune.Item, error) {
 	lostQuorum := e.Status().Leader == "" && e.core.TickTime()-e.Now() > electionTime
 	if lostQuorum {
-		return e.undecided(item, group.ErrNoQuorum) // at once, so that it delays no read of another key
+		return e.undecided(item, e.noQuorum()) // at once, so that it delays no read of another key
 	}
 	err := e.evict(deadline, key, attune.AnyVersion)
 	it := e.replica.Peek(key, false)

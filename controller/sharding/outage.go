@@ -36,10 +36,17 @@ func (set *Set) Outage(rule *readrule.Rule, lasted time.Duration) error {
 	}
 	why := failure.NoHolder
 	for sh := range table.Serving() {
-		if sh.Gossips() || readsGoOn(sh.Number) || !errors.Is(sh.Engine.Health(), failure.NoQuorum) {
+		if sh.Gossips() || readsGoOn(sh.Number) {
 			return nil
 		}
-		why = cmp.Or(sh.Disk.Stalled(), failure.NoQuorum)
+		switch err := sh.Engine.Health(); {
+		case errors.Is(err, failure.DiskHangs):
+			why = err
+		case errors.Is(err, failure.NoQuorum):
+			why = cmp.Or(sh.Disk.Stalled(), failure.NoQuorum)
+		default:
+			return nil
+		}
 	}
 	if !table.Sharded() {
 		return why

@@ -99,6 +99,30 @@ func (s *Segment) lastDue(n int, at uint64) int {
 // Soonest returns a time before which no item expires. It is not valid between BeginExpired and the end of that pass.
 func (x *Index) Soonest() uint64 { return x.soonest.Load() }
 
+// maxRenewals limits the pages that one call of NextDue reads.
+const maxRenewals = 256
+
+// NextDue returns a time before which no item expires. It renews the bounds that are due at a time, so the result is later than
+// that unless an item has expired, or the bounds are too many for one call.
+func (x *Index) NextDue(at uint64) uint64 {
+	next, left := uint64(MaxTime), maxRenewals
+	for i := range x.segs {
+		s := &x.segs[i]
+		s.Lock()
+		for last := 0; left > 0; left-- {
+			n := s.lastDue(max(len(s.pages), 1), at)
+			if n == 0 || n == last { // a page that stays due has an expired item
+				break
+			}
+			s.renewBounds(n)
+			last = n
+		}
+		next = min(next, s.soonest)
+		s.Unlock()
+	}
+	return next
+}
+
 // BeginExpired moves p to the beginning, for [Index.WalkExpired]. An index has one such pass at a time.
 func (x *Index) BeginExpired(p *Pass) {
 	p.Seek(0)

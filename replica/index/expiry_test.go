@@ -57,6 +57,25 @@ func TestPassFindsAllExpiredItems(t *testing.T) {
 	}
 }
 
+func TestNextDueIgnoresExpiriesThatWerePutOff(t *testing.T) {
+	for _, items := range []uint64{1, 1000} {
+		x := new(Index)
+		x.Init(Options{})
+		for _, expires := range []uint64{100, 1000} {
+			for key := range items {
+				expireAt(x, key, expires)
+			}
+		}
+		if next := x.NextDue(200); next != 1000 {
+			t.Errorf("%d items: the next is due at %d", items, next)
+		}
+		expireAt(x, 0, 150)
+		if next := x.NextDue(200); next != 150 {
+			t.Errorf("%d items, of which one has expired: the next is due at %d", items, next)
+		}
+	}
+}
+
 func TestSearchCostsWhatExpires(t *testing.T) {
 	const items, expiring = 50_000, 10
 	x := new(Index)

@@ -14,6 +14,7 @@ type disk struct {
 	delay     atomic.Int64 // of each write, in nanoseconds
 	uneven    atomic.Bool  // only every second write has the delay
 	writes    atomic.Int64
+	all       atomic.Int64 // counts all writes, and the probes of the file system
 	hangs     atomic.Bool
 	overQuota atomic.Bool            // writes fail, whatever is free
 	free      atomic.Pointer[uint64] // nil: plenty
@@ -57,6 +58,7 @@ type mount struct {
 var _ diskspace.Simulation = mount{}
 
 func (d mount) Write() error {
+	d.all.Add(1)
 	spared := d.uneven.Load() && d.writes.Add(1)%2 == 0
 	if !spared && !d.killed.Load() {
 		time.Sleep(time.Duration(d.delay.Load()))

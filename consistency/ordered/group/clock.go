@@ -7,8 +7,11 @@ import "go.etcd.io/raft/v3"
 type logClock struct {
 	time int64 // the log clock at the time mono, in unix milliseconds
 	mono int64 // the monotonic clock of this process, in milliseconds
-	// term is the term of the newest entry with a time that was applied while its leader led; 0 if there is none.
+	// term is the term of the newest entry with a time that was applied while its leader led; 0 if there is none. An idle
+	// leader's heartbeat counts like such an entry.
 	term uint64
+	// heardIn is the term of the newest heartbeat with a time; 0 if there is none.
+	heardIn uint64
 }
 
 // rebase is how long the clock keeps an anchor, in milliseconds. Within that time, the entry that arrived with the
@@ -30,7 +33,7 @@ func (c *logClock) observe(time, mono int64) {
 func (c *Core) followEntry(term uint64) {
 	// An entry of a former leader may have waited long for its commit, so it must not set the clock back.
 	recent := c.soft.Lead != raft.None && term == c.term
-	follows := recent && !c.isLeader()
+	follows := recent && !c.isLeader() && term > c.clock.heardIn // after an idle time, the entry may be much older than the heartbeat
 	switch {
 	case follows && term != c.clock.term: // the clock of a new leader may be behind that of its predecessor
 		c.clock.set(c.st.Time, c.mono())
@@ -40,4 +43,15 @@ func (c *Core) followEntry(term uint64) {
 	if recent {
 		c.clock.term, c.downtime.uncounted = term, false
 	}
+}
+
+// followHeartbeat adjusts the clock to the time in a heartbeat of the given term.
+func (c *Core) followHeartbeat(term uint64, time int64) {
+	if term == c.clock.heardIn {
+		c.clock.observe(time, c.mono())
+	} else {
+		c.clock.set(time, c.mono())
+	}
+	c.clock.heardIn, c.downtime.uncounted = term, false
+	c.origin.Store(c.clock.now(0))
 }

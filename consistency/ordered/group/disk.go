@@ -1,6 +1,11 @@
 package group
 
-import "time"
+import (
+	"fmt"
+	"time"
+
+	"github.com/attunekv/attune/internal/report/failure"
+)
 
 // This file has what a member does about a disk that is slow or full.
 
@@ -8,6 +13,7 @@ import "time"
 // called meanwhile.
 func (c *Core) writeLog(write func() error) {
 	if c.cfg.Writing != nil {
+		c.writeBegan = c.now
 		c.cfg.Writing(true)
 		defer c.cfg.Writing(false)
 	}
@@ -21,7 +27,36 @@ func (c *Core) WhileWriting(now time.Duration, requests []Request) {
 	for _, r := range requests {
 		c.Submit(r)
 	}
+	c.logHangs = now-c.writeBegan >= hangsAfter
 	c.expire()
+	c.logHangs = false
+}
+
+// hangsAfter is how long a write to the log must have lasted to count as the reason for which requests time out.
+const hangsAfter = 250 * time.Millisecond
+
+var (
+	errLogHangs        = fmt.Errorf("%w: a write to the log has not ended", failure.DiskHangs)
+	errLogHangsUnknown = fmt.Errorf("%w: the disk hangs, and a write to the log has not ended", ErrTimeout)
+)
+
+// unknownOutcome returns the error for a write that was proposed or forwarded, and whose time is up.
+func (c *Core) unknownOutcome() error {
+	if c.logHangs {
+		return errLogHangsUnknown
+	}
+	return ErrTimeout
+}
+
+// noQuorum returns the error for a request that no quorum has answered. It names the disks if they are the reason.
+func (c *Core) noQuorum() error {
+	switch {
+	case c.logHangs:
+		return errLogHangs
+	case c.cfg.NoQuorum != nil:
+		return c.cfg.NoQuorum()
+	}
+	return ErrNoQuorum
 }
 
 func (c *Core) diskFull() error {

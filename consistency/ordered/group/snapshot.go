@@ -132,7 +132,10 @@ func (c *Core) install(snap *pb.Snapshot) {
 	c.beginSwap()
 	c.conf = config{meta.GetConfState()}
 	c.self.removed = c.self.removed && !c.conf.member(c.cfg.ID) // it may have been admitted again
-	c.clock, c.downtime.uncounted = logClock{time: c.st.Time, mono: c.mono()}, false
+	if c.clock.heardIn != c.term {                              // after an idle time, the snapshot may be much older than a heartbeat
+		c.clock.set(c.st.Time, c.mono())
+	}
+	c.clock.term, c.downtime.uncounted = 0, false
 	c.failProposals(ErrUnknown) // the snapshot may include the proposals
 	// The state is written to disk at once, although the values have not arrived: until a state follows the snapshot
 	// on disk, a restart would make this a new member. The state is written again when the values have arrived.

@@ -107,7 +107,7 @@ func Find(text string) *Failure {
 // OfRead returns the error for a read that has failed with err. A read changes no value, so an unknown outcome becomes
 // ReadTimeout.
 func OfRead(err error) error {
-	if text := err.Error(); text == Timeout.Error() || strings.HasPrefix(text, "outcome unknown") {
+	if text := err.Error(); strings.HasPrefix(text, Timeout.Error()) || strings.HasPrefix(text, "outcome unknown") {
 		return ReadTimeout
 	}
 	return err

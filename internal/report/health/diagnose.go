@@ -38,6 +38,7 @@ func (s *judgement) diagnose() {
 	if len(failed) > 0 {
 		d.Problems = append(d.Problems, fewNames(failed)+" cannot be reached from "+own.Name)
 	}
+	s.diagnoseStalled()
 	if unready := s.Own.InState(status.Alive); len(unready) > 0 && s.serves() && own.Uptime >= settleSeconds {
 		d.Problems = append(d.Problems, subject(unready, "is", "are")+" not ready")
 		s.advise("When "+subject(unready, "is", "are")+" ready", "not-ready",
@@ -63,6 +64,22 @@ func (s *judgement) diagnose() {
 	}
 	s.diagnoseTroubles()
 	s.diagnoseRooms()
+}
+
+// diagnoseStalled explains the peers that have probably disconnected because of their disks.
+func (s *judgement) diagnoseStalled() {
+	var stalled []string
+	for _, m := range s.Own.Members {
+		if m.Stalled {
+			stalled = append(stalled, m.Name)
+		}
+	}
+	if len(stalled) == 0 {
+		return
+	}
+	s.Degraded.Problems = append(s.Degraded.Problems, subject(stalled, "has", "have")+" last reported a slow or stalled disk")
+	s.advise("When the disk takes writes", "disk-full",
+		"Check the file system and the device of "+fewNames(stalled)+". A controller disconnects while its disk hangs, and returns by itself.")
 }
 
 // adviseOnFailed names both remedies, as a controller cannot tell a dead peer from a broken link.

@@ -26,6 +26,8 @@ type Member struct {
 	// Surplus is set if it does not respond and is still in that group, although as many controllers as expected run without it.
 	// Only a controller that may have come in its place sets it, and only for [WithSurplus].
 	Surplus bool `json:"surplus,omitempty"`
+	// Stalled is set if it has failed, and its last announcement was that its disk is slow or stalled.
+	Stalled bool `json:"stalled,omitempty"`
 	Comparison
 }
 

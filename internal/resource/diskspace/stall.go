@@ -86,6 +86,25 @@ func (w *Watch) Stalled() error {
 	return nil
 }
 
+// stallWarning is how long before a stall Stalling reports it. That is enough time to tell the peers.
+const stallWarning = 1500 * time.Millisecond
+
+// Stalling reports whether a write is overdue, or soon will be.
+func (w *Watch) Stalling() bool {
+	if w == nil {
+		return false
+	}
+	all := &w.writes
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for write := range all.pending {
+		if write.due <= all.ticks+int64(stallWarning/checkInterval) {
+			return true
+		}
+	}
+	return false
+}
+
 // DetectStalls makes a started Watch update Stalled and Slow.
 func (w *Watch) DetectStalls() {
 	w.every(w.probe)
