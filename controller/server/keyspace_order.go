@@ -3,7 +3,9 @@ package server
 import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // The writes of a connection keep their order across keyspaces, although no log orders them: the release of a lock must
@@ -49,15 +51,58 @@ func (d *deferral) defers(space *placement.Space) bool {
 	return d.begun
 }
 
-// noteFailure is called when op has failed.
-func (d *dispatcher) noteFailure(op *attune.Op) {
-	if table := d.gate.Table(); op.Numbered() && table.Sharded() {
+// shardUse is the reads, or else the writes, of a shard. A shard without a quorum may fail only the latter.
+type shardUse struct {
+	number int
+	reads  bool
+}
+
+func useOf(table *route.Table, op *attune.Op) shardUse {
+	return shardUse{table.Number(&op.Key), shard.OnlyReads(op)}
+}
+
+// noteFailure is called when op has failed with err.
+func (d *dispatcher) noteFailure(op *attune.Op, err error) {
+	table := d.gate.Table()
+	if !table.Sharded() || len(table.Map.Spaces) == 1 || op.Verb == attune.Flush {
+		return
+	}
+	if op.Numbered() {
 		d.commands.numbering.deferral.noteFailure(table.Map.Spaces.Of(op.Key.Text))
+	}
+	if err == nil || !failure.Find(err.Error()).OfShard() {
+		return
+	}
+	if d.failedShards == nil {
+		d.failedShards = make(map[shardUse]error)
+	}
+	use := useOf(table, op)
+	d.failedShards[use] = failure.Skipped
+	if use.reads {
+		d.failedShards[use] = err
 	}
 }
 
-// defers reports whether op must not be executed in this attempt.
-func (d *dispatcher) defers(op *attune.Op) bool {
+// failureOfShard returns the error for op if its shard has failed an earlier command of the batch, and else nil. Otherwise
+// a pipeline would wait for op-timeout each time that it returns to a keyspace which is down.
+func (d *dispatcher) failureOfShard(table *route.Table, op *attune.Op) error {
+	if d.failedShards == nil || op.Verb == attune.Flush {
+		return nil
+	}
+	return d.failedShards[useOf(table, op)]
+}
+
+// afterFailure returns why an earlier failure keeps op from being executed, or nil.
+func (d *dispatcher) afterFailure(op *attune.Op) error {
 	table := d.gate.Table()
-	return op.Numbered() && table.Sharded() && d.commands.numbering.deferral.defers(table.Map.Spaces.Of(op.Key.Text))
+	if !table.Sharded() {
+		return nil
+	}
+	if err := d.failureOfShard(table, op); err != nil {
+		return err
+	}
+	if op.Numbered() && d.commands.numbering.deferral.defers(table.Map.Spaces.Of(op.Key.Text)) {
+		return failure.Deferred
+	}
+	return nil
 }

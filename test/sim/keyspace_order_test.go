@@ -96,18 +96,25 @@ func (w *world) eachPair(f func(first, second, third *machine)) {
 	}
 }
 
-func TestSimProxyWritesToAKeyspaceBesideOneThatHasFailed(t *testing.T) {
+func TestSimPipelineWritesToAKeyspaceBesideOneThatHasFailed(t *testing.T) {
 	everyLevel(t, orderedLevels[:1], shape{controllers: 3, shards: 1, keyspaces: "page: level=eventual"}, func(w *world) {
-		c := w.pipelineTo(w.startProxies()[0])
-		defer c.Close()
-		w.must(c.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n"))
+		direct, proxied := w.pipeline(w.n(1)), w.pipelineTo(w.startProxies()[0])
+		defer direct.Close()
+		w.must(proxied.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n"))
 		w.kill(w.n(2), w.n(3))
 		time.Sleep(5 * time.Second)
-		const pairs = 20
-		for range 3 { // the proxy waits only for the first failure
+		const pairs, add, set = 20, "add other 0 0 1\r\nv\r\n", "set page:1 0 0 1\r\nv\r\n"
+		for _, c := range []struct {
+			*pipeline
+			failing  string
+			timeouts time.Duration
+		}{
+			{direct, add, 1}, {direct, "get other\r\n", 1},
+			{proxied, add, 4}, {proxied, add, 1}, // the proxy repeats only the first failure
+		} {
 			began := time.Now()
 			c.SetDeadline(began.Add(patience))
-			_, err := io.WriteString(c, strings.Repeat("add other 0 0 1\r\nv\r\nset page:1 0 0 1\r\nv\r\n", pairs))
+			_, err := io.WriteString(c, strings.Repeat(c.failing+set, pairs))
 			w.must(err)
 			for i := range 2 * pairs {
 				line, err := c.replies.ReadString('\n')
@@ -115,8 +122,8 @@ func TestSimProxyWritesToAKeyspaceBesideOneThatHasFailed(t *testing.T) {
 					w.t.Fatalf("command %d gets %q: %v", i, line, err)
 				}
 			}
-			if took := time.Since(began); took > 3*time.Second {
-				w.t.Errorf("the pipeline has taken %v", took)
+			if took := time.Since(began); took > c.timeouts*time.Second+500*time.Millisecond {
+				w.t.Errorf("the pipeline has taken %v, want %d timeouts", took, c.timeouts)
 			}
 		}
 	})
