@@ -100,7 +100,7 @@ func (s *Segment) lastDue(n int, at uint64) int {
 func (x *Index) Soonest() uint64 { return x.soonest.Load() }
 
 // maxRenewals limits the pages that one call of NextDue reads.
-const maxRenewals = 256
+const maxRenewals = 1024
 
 // NextDue returns a time before which no item expires. It renews the bounds that are due at a time, so the result is later than
 // that unless an item has expired, or the bounds are too many for one call.

@@ -89,7 +89,7 @@ func TestSimChangeThatEvictsNeedsConsent(t *testing.T) {
 			evicting = append(evicting, "/keyspaces action set prefix sessions: option eviction=none option memory=50%", "/keyspaces action set prefix a option shards=2")
 		}
 		fill()
-		time.Sleep(5 * time.Second)
+		time.Sleep(30 * time.Second) // until the evictions of the fill have ended
 		before := w.items()
 		for _, line := range evicting {
 			if err := change(line); !strings.Contains(fmt.Sprint(err), "evict=1") {

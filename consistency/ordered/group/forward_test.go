@@ -181,11 +181,11 @@ func TestSimRequestDelayedInTransit(t *testing.T) {
 		s.run(s.now + time.Second)
 		s.want(leader, delay.String(), want)
 	}
-	s.tap = nil
+	before := n.core.Status().Forwards
+	s.tap = func(f *simFrame) bool { return f.to != n || n.core.Status().Forwards > before } // a heartbeat would correct the clock
 	n.frozen = s.now
 	s.run(s.now + 3*time.Second)
 	n.frozen, n.lag = 0, 3*time.Second
-	before := n.core.Status().Forwards
 	if out := s.ask(n, simInput{verb: attune.Set, key: "k", value: "v"}); out.status != attune.Stored || n.core.Status().Forwards != before+2 {
 		t.Errorf("with a slow clock: %+v after %d attempts", out, n.core.Status().Forwards-before)
 	}
