@@ -53,7 +53,7 @@ func TestCommandsPrepareAFullCache(t *testing.T) {
 		if code != 0 || !strings.Contains(out, "evicts about") || namesServer != strings.Contains(command, "hashing") {
 			t.Errorf("%s --dry-run: exit %d: %s", command, code, out)
 		}
-		_, errs, code := run(t, "", strings.Fields(command+" --admin "+p.admin)...)
+		_, errs, code := run(t, "", strings.Fields(command+" --evict --admin "+p.admin)...)
 		if code != 0 || !regexp.MustCompile(`^The change evicts about (?s:.*)shards 1 first(?s:.*)Items evicted to make room`).MatchString(errs) {
 			t.Errorf("%s: exit %d: %s", command, code, errs)
 		}
