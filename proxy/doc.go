@@ -33,6 +33,8 @@
 //	login.go     logins, which are repeated on each link
 //	first_set.go whether the first set of a text client is a login
 //	tunnel.go    commands whose response never ends, or must not be repeated
+//	deadline.go  the setting timeout
+//	output.go    the responses that wait for a client
 //	buffer.go    input buffers, and the limit of their memory
 //	workspace.go the memory that a session borrows while it has input
 //	pause.go     holding all sessions for a reload

@@ -85,6 +85,9 @@ func (x *execution) run() (delivered int) {
 			s.route.endUse(x.link)
 			return action.To
 		}
+		if action.Response != retry.Drop {
+			s.restartClock()
+		}
 		awaited = action.Index
 		switch action.Do {
 		case retry.Connect:
@@ -113,7 +116,7 @@ func (x *execution) run() (delivered int) {
 		case e.Kind == retry.Unreachable && s.rejectsClient(e.Err):
 			s.ended = true
 			return action.To
-		case isBetweenAttempts && s.ctx.Err() != nil:
+		case isBetweenAttempts && s.running.Err() != nil:
 			s.breakOff()
 			return action.To
 		}
@@ -124,7 +127,7 @@ func (x *execution) run() (delivered int) {
 func (x *execution) outcome(kind retry.EventKind) event {
 	s := x.session
 	x.now = time.Now()
-	e := event{Kind: kind, ClientGaveUp: s.clientGaveUp()}
+	e := event{Kind: kind, ClientGaveUp: s.clientGaveUp(), IsOverdue: s.isOverdue()}
 	if s.route.home != nil {
 		e.Home = s.route.home.to
 	}

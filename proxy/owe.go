@@ -113,7 +113,11 @@ func (s *session) payFirst(commands []command) {
 	if len(due) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, paymentWait)
+	wait := paymentWait
+	if s.timeout > 0 { // the commands need time, too
+		wait = min(wait, s.timeout/2)
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, wait)
 	defer cancel()
 	began := time.Now()
 	pt.pay(ctx, due)

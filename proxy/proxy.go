@@ -48,6 +48,8 @@ type Options struct {
 	// Memory limits the bytes of all requests and responses that are too large for the buffers of their connection. The
 	// keys of failed writes may take a quarter as much again, and so may the responses that wait in the trunks.
 	Memory int64
+	// Timeout is the time after which a command fails. If it is 0, the times of package retry decide.
+	Timeout time.Duration
 	// Debts is where the keys of failed writes outlast the process. If it is nil, a stop or a reload forgets them.
 	Debts *debtfile.Dir
 	// Cache is the memory for copies of items, in bytes; 0 means none. Such copies need Linux, or a LeaseClock.

@@ -55,6 +55,9 @@ func (x *execution) lose(i int, err error) event {
 		a.At.probeSoon()
 		return x.unreachable(err)
 	}
+	if errors.Is(err, retry.ErrSilent) && s.isOverdue() && a.At.responds() {
+		err = retry.ErrSlow
+	}
 	if errors.Is(err, io.EOF) {
 		err = errors.New("it has closed the connection")
 	}

@@ -51,6 +51,8 @@ func TestProxyRefusesSettings(t *testing.T) {
 		"--listen :7 127.0.0.1:7":           "is also in the list of controllers",
 		"--listen tls:127.0.0.1:1 a:1":      "TLS only towards the controllers",
 		"--listen :1?namespace=shop a:1":    "the only one is to=CONTROLLER",
+		"--timeout 800 a:1":                 "--timeout: want a duration",
+		"--timeout 8ms a:1":                 "--timeout: want 0 or at least 100ms",
 		"--memory-limit 1MiB a:1":           "--memory-limit: want at least 4MiB",
 		"--tls-ca ca.crt a:1":               "no controller uses it",
 		"--tls-ca /no/such/file tls:a:1":    "/no/such/file",

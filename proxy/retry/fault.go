@@ -19,9 +19,11 @@ var Alone = ParseFault(failure.ProxyAlone.Error())
 
 // The other faults that a round finds by itself.
 var (
-	linkLost    = ParseFault(failure.ExecutorLost.Error())
-	readTimeout = ParseFault(failure.ReadTimeout.Error())
-	passedOver  = ParseFault(failure.Skipped.Error())
+	linkLost     = ParseFault(failure.ExecutorLost.Error())
+	readTimeout  = ParseFault(failure.ReadTimeout.Error())
+	overdue      = ParseFault(failure.ProxyTimeout.Error())
+	writeTimeout = ParseFault(failure.Timeout.Error())
+	passedOver   = ParseFault(failure.Skipped.Error())
 )
 
 func (f Fault) Error() string { return f.Text }

@@ -41,6 +41,7 @@ func (r *results) wasLinkStale() bool {
 
 func (r *Round[C]) send(e *Event[C]) Action {
 	r.dropAbandoned(e) // a new link has taken time
+	r.dropOverdue(e)
 	if len(r.rest()) == 0 {
 		return Action{Do: r.ending}
 	}
@@ -185,9 +186,10 @@ func (r *Round[C]) lose(err error) Action {
 	c := r.awaited()
 	r.results.broken = err
 	switch {
+	case r.kind != Reads && errors.Is(err, ErrSlow):
+		r.loseWrites(writeTimeout)
 	case r.kind != Reads:
-		r.results.fault = linkLost
-		r.loseWrites()
+		r.loseWrites(linkLost)
 	case errors.Is(err, ErrSlow):
 		r.results.fault = readTimeout
 		c.note(readTimeout)
@@ -201,15 +203,16 @@ func (r *Round[C]) lose(err error) Action {
 }
 
 // loseWrites leaves the writes in flight in doubt.
-func (r *Round[C]) loseWrites() {
+func (r *Round[C]) loseWrites(f Fault) {
+	r.results.fault = f
 	r.overtake()
 	for _, c := range r.commands[r.results.awaited:] {
 		switch {
 		case !c.Pending():
 		case r.attempt.Numbers.Exist() && c.progress != exposed:
-			c.bind(linkLost)
+			c.bind(f)
 		default:
-			c.Fail(linkLost)
+			c.Fail(f)
 		}
 	}
 }

@@ -120,6 +120,7 @@ func (r *Round[C]) lastResort(home C) (stay C) {
 // tryFrom begins an attempt at c, which may be none. If that is of no use, it goes on to the next controller.
 func (r *Round[C]) tryFrom(c C, e *Event[C]) Action {
 	r.dropAbandoned(e)
+	r.dropOverdue(e)
 	if len(r.rest()) == 0 {
 		return Action{Do: r.ending}
 	}
@@ -151,6 +152,24 @@ func (r *Round[C]) dropAbandoned(e *Event[C]) {
 		}
 	}
 	r.ending = HangUp
+	r.settle(len(r.commands))
+}
+
+// dropOverdue fails all commands once their time has passed. After an attempt that is a defeat, or each command of an outage would take
+// the whole time.
+func (r *Round[C]) dropOverdue(e *Event[C]) {
+	if !e.IsOverdue || len(r.rest()) == 0 {
+		return
+	}
+	if r.turn != First && !r.isFinal {
+		r.isFinal = true
+		r.giveUp()
+	}
+	for _, c := range r.rest() {
+		if c.Pending() {
+			c.Fail(cmp.Or(c.fault, overdue))
+		}
+	}
 	r.settle(len(r.commands))
 }
 
@@ -248,7 +267,7 @@ func (r *Round[C]) tryNext(e *Event[C]) Action {
 	switch {
 	case exists(untried) && (!late || lacksAttempts):
 		return r.tryFrom(untried, e)
-	case mayPassAgain && !late:
+	case mayPassAgain && !late && !e.IsOverdue:
 		return Action{Do: Wait}
 	}
 	r.giveUp()

@@ -194,7 +194,7 @@ func TestWhenAnAttemptStopsWaiting(t *testing.T) {
 
 // Whatever the controllers and the links do, each command is settled once, in its order and in time, and no write is executed twice.
 func TestRandomRounds(t *testing.T) {
-	responses := []event{answer, {Kind: LongAnswer}, {Kind: Part}, lost, {Kind: Lost, Err: ErrSilent}, {Kind: Lost, Err: ErrStuck}, diskFull,
+	responses := []event{answer, {Kind: LongAnswer}, {Kind: Part}, lost, {Kind: Lost, Err: ErrSilent}, {Kind: Lost, Err: ErrStuck}, {Kind: Lost, Err: ErrSlow}, diskFull,
 		failureOf(failure.NoHolder), failureOf(failure.ExecutorLost), failureOf(failure.Skipped), failureOf(failure.NoReceipt), deferred}
 	rapid.Check(t, func(t *rapid.T) {
 		port := newCluster(protocol.OnceAll)
@@ -202,9 +202,14 @@ func TestRandomRounds(t *testing.T) {
 		commands := commandsOf(kind, rapid.IntRange(1, 4).Draw(t, "commands"))
 		// inDoubt has the numbers under which each write may have been executed.
 		inDoubt, settled, now := make(map[int]Numbers), 0, epoch
+		timeout := rapid.SampledFrom([]time.Duration{time.Hour, time.Hour, 5 * time.Millisecond, 100 * time.Millisecond}).Draw(t, "timeout")
 		r := New(port, kind, commands, now)
 		for e := (event{Kind: Began}); ; now = now.Add(time.Millisecond) {
+			e.IsOverdue = now.Sub(epoch) > timeout
 			action, a := r.Step(e, now), r.Attempt()
+			if e.IsOverdue && (action.Do == Connect || action.Do == Send || action.Do == Wait) {
+				t.Fatalf("%+v after the timeout", action)
+			}
 			if action.From != settled || slices.ContainsFunc(commands[:action.To], (*Command).Pending) {
 				t.Fatalf("%+v after %d commands were settled", action, settled)
 			}

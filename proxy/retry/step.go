@@ -18,6 +18,8 @@ type Event[C Controller] struct {
 	Home C
 	// ClientGaveUp is set if a failure has delayed the client's writes, and the client has hung up meanwhile.
 	ClientGaveUp bool
+	// IsOverdue is set if the time that the operator allows for a command has passed.
+	IsOverdue bool
 }
 
 // EventKind says what has happened. The responses are to the command that the last action has named.

@@ -60,6 +60,7 @@ var (
 	DiskFull       = define(NotExecuted, "disk is full")
 	DiskHangs      = define(NotExecuted, "not ready: the disk hangs")
 	ProxyAlone     = define(NotExecuted, "not executed: the proxy reaches no controller")
+	ProxyTimeout   = define(NotExecuted, "not executed: the timeout of the proxy has passed")
 	Skipped        = define(NotExecuted, "not executed: an earlier write of the pipeline has failed")
 	Deferred       = define(NotExecuted, "not executed: an earlier write of the pipeline has failed in another keyspace")
 	OldValue       = define(NotExecuted, "not executed: the proxy has yet to remove the old value of a failed write")
