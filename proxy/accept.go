@@ -98,11 +98,19 @@ func (all *sessions) accept(pt *port, l net.Listener, r *reader) {
 			p.counts.accepted.Add(1)
 			s := newSession(all.serving, all.running, pt, l, conn)
 			s.arrival.unreadSince = queue.openedAt(now)
-			if p.o.WasListening && s.arrival.unreadSince.IsZero() { // it has waited for the start, and may have given up
-				s.delay.note()
+			if s.arrival.unreadSince.IsZero() {
+				s.noteWaitForStart(conn)
 			}
 			all.start(s)
 		}
+	}
+}
+
+// noteWaitForStart is called for a connection that may be older than the proxy.
+func (s *session) noteWaitForStart(conn net.Conn) {
+	s.arrival.unreadSince = socketOpenedAt(conn)
+	if s.port.proxy.o.WasListening { // its client may have given up
+		s.delay.note()
 	}
 }
 

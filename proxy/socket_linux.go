@@ -44,6 +44,18 @@ func socketSilence(socket net.Conn) (silence time.Duration, known bool) {
 	return silence, known
 }
 
+// socketOpenedAt returns the earliest time at which a connection can have been opened, on which the proxy has sent nothing yet. It is
+// zero if that is unknown, as it is except for TCP.
+func socketOpenedAt(socket net.Conn) (opened time.Time) {
+	control(socket, func(fd int) {
+		info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+		if err == nil && info.Snd_mss > 0 { // gVisor leaves most fields at 0
+			opened = time.Now().Add(-kernelTick - time.Duration(info.Last_data_sent)*time.Millisecond)
+		}
+	})
+	return opened
+}
+
 func socketPeerHasClosed(socket net.Conn) (closed bool) {
 	control(socket, func(fd int) {
 		polled := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}

@@ -71,6 +71,22 @@ func TestKernelTellsWhenInputHasArrived(t *testing.T) {
 	}
 }
 
+// Without that time, a delete that waits for a restart of the proxy could leave no debt.
+func TestKernelTellsWhenAConnectionWasOpened(t *testing.T) {
+	before := time.Now()
+	client, conn := realSockets(t)
+	after := time.Now()
+	time.Sleep(10 * kernelTick)
+	user{client, t}.send("x")
+	s := session{port: &port{proxy: new(Proxy)}}
+	called := time.Now()
+	s.noteWaitForStart(conn)
+	opened := s.arrival.unreadSince.Add(-time.Since(called)) // however long the call has taken
+	if opened.After(after) || s.arrival.unreadSince.Before(before.Add(-3*kernelTick)) {
+		t.Errorf("a connection from %v counts from %v", before, s.arrival.unreadSince)
+	}
+}
+
 // A path with a wrong MTU loses larger ones, and all clients would wait for them.
 func TestControllerSendsSmallPacketsOnTheMainLane(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
