@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"io"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -43,7 +44,7 @@ func (w *world) handOverLock(holder *pipeline, healthy *machine, key string, fau
 	}
 }
 
-// Only the way from the writer's controller to one peer is slow, so the reader is not held up.
+// Only the way from the writer's controller to one peer is blocked, so the reader is not held up.
 func TestSimReleaseOfALockFollowsTheWriteBeforeIt(t *testing.T) {
 	for _, shards := range []int{1, 3} {
 		t.Run(fmt.Sprint("shards=", shards), func(t *testing.T) {
@@ -66,7 +67,7 @@ func TestSimReleaseOfALockFollowsTheWriteBeforeIt(t *testing.T) {
 	}
 }
 
-// The write fails at the proxy's controller, which can still reach the leader of the lock.
+// A controller is cut off. If it leads the shard of the value, and not that of the lock, only the write times out.
 func TestSimReleaseOfALockFollowsARepeatedWrite(t *testing.T) {
 	for _, shards := range []int{1, 3} {
 		t.Run(fmt.Sprint("shards=", shards), func(t *testing.T) {
@@ -77,7 +78,11 @@ func TestSimReleaseOfALockFollowsARepeatedWrite(t *testing.T) {
 				w.eachPair(func(at, harmed, healthy *machine) {
 					holder := w.pipelineTo(proxies[slices.Index(w.machines, at)])
 					defer holder.Close()
-					w.handOverLock(holder, healthy, at.name+harmed.name, func() { w.cut(at, harmed) })
+					w.handOverLock(holder, healthy, at.name+harmed.name, func() {
+						w.delayResponses(at, 200*time.Millisecond) // so that the next holder is quicker than the repetition
+						w.partition(harmed)
+					})
+					w.delayResponses(at, 0)
 					w.heal()
 					w.awaitHealthy()
 					time.Sleep(10 * time.Second) // until the leaders are in their places
@@ -85,6 +90,16 @@ func TestSimReleaseOfALockFollowsARepeatedWrite(t *testing.T) {
 			})
 		})
 	}
+}
+
+// delayResponses delays what a machine sends to the clients.
+func (w *world) delayResponses(m *machine, by time.Duration) {
+	w.net.SetDistance(func(from, to netip.Addr) time.Duration {
+		if from == m.ip && to == clientIP {
+			return by
+		}
+		return 0
+	})
 }
 
 // eachPair calls f for each order of three machines.
