@@ -9,8 +9,8 @@ import (
 	"github.com/attunekv/attune/test/attunetest"
 )
 
-// The last release runs at its default level. The upgraded controllers have no setting for the level.
-func TestUpgradeKeepsTheFormerDefaultLevel(t *testing.T) {
+// The last release runs at another level than the default. The upgraded controllers have no setting for the level.
+func TestUpgradeKeepsALevelThatNoSettingNames(t *testing.T) {
 	released := attunetest.Released(t, attunetest.LastRelease)
 	beside(t)
 	for _, durable := range []bool{false, true} {
