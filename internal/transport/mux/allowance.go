@@ -24,14 +24,20 @@ var errOverrun = errors.New("the other side has sent more than its windows allow
 type lender struct {
 	reserves Memory // shared by all trunks; it counts unused and unread
 	unused   int    // bytes that were granted, and have neither arrived nor been returned
-	unread   int    // bytes beyond the windows that wait in streams
+	unread   int    // bytes beyond the windows that wait in streams, and their extra windows
+	wasAsked bool   // the other side knows allowances
 }
 
-// grant reserves a further allowance unless that would add little, and returns its size in units. A trunk may have half of
-// what the others leave, so one whose streams are not read leaves room for them.
+// share returns how many further bytes the trunk may be granted. It may have half of what the others leave, so one whose streams
+// are not read leaves room for them. An eighth of the reserves is never granted: see admitLocked.
+func (l *lender) share() int {
+	left := l.reserves.Free() - l.reserves.Limit()/8
+	return (int(left) - l.unused - l.unread) / 2
+}
+
+// grant reserves a further allowance unless that would add little, and returns its size in units.
 func (l *lender) grant() uint8 {
-	held := int64(l.unused + l.unread)
-	more := int(min((l.reserves.Free()-held)/2, int64(maxAllowance-l.unused)))
+	more := min(l.share(), maxAllowance-l.unused)
 	units := more / allowanceUnit
 	if units <= 0 || more < l.unused/8 || !l.reserve(units*allowanceUnit) {
 		return 0
@@ -92,13 +98,14 @@ func (t *Trunk) settleLocked(h header) (borrowed int, err error) {
 	}
 	borrowed, err = t.lender.settle(h)
 	if h.has(asks) {
+		t.lender.wasAsked = true
 		t.grantLocked()
 	}
 	return borrowed, err
 }
 
 func (t *Trunk) grantLocked() {
-	if t.err == nil {
+	if t.err == nil && t.lender.wasAsked {
 		t.sendAllowanceLocked(t.lender.grant())
 	}
 }
@@ -115,8 +122,9 @@ func (s *Stream) admitLocked(size int) error {
 	if size == 0 || outstanding <= smallWindow || size <= s.expecting {
 		return nil
 	}
-	// Until the first frame of this side has arrived there, a proxy of release 0.10.0 assumes medium windows.
-	if outstanding > mediumWindow || !l.reserve(size) {
+	// A proxy of release 0.10.0 assumes medium windows until the first frame of this side has arrived there, and uses an extra
+	// window until it learns of its withdrawal.
+	if outstanding > max(mediumWindow, smallWindow+s.extra.largest) || !l.reserve(size) {
 		return errOverrun
 	}
 	l.unread += size

@@ -6,7 +6,7 @@
 //	lane.go       one connection of a trunk: its queue, when that is sent, and its receiver
 //	frame.go      the format of frames
 //	stream.go     reads, writes and flow control; input.go: unread bytes; deadline.go: timeouts
-//	allowance.go  what the side that has dialed may send beyond its windows
+//	allowance.go  what the side that has dialed may send beyond its windows; extra.go: the same for release 0.10.0
 //	socket*.go    the socket beneath a lane; reader.go: its buffer
 //
 // A trunk begins with the stream 0, and ends with its last stream. Only the side that has dialed opens further ones.

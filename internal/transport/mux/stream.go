@@ -46,6 +46,7 @@ type Stream struct {
 
 	expecting int // how many further bytes may arrive, as this side has said that it will read them
 	awaited   int // how many further bytes the other side has said that it will read
+	extra     extraWindow
 
 	reading, writing deadline
 	stalling         deadline // for the present wait of WriteUnlessStalled
@@ -72,6 +73,10 @@ func (s *Stream) Read(b []byte) (int, error) {
 	s.chargeLocked(before)
 	s.owed += n
 	s.read += uint32(n)
+	if s.in.size+s.owed >= smallWindow && s.trunk.needsExtraWindows() {
+		s.widenLocked(pipelineExtra)
+	}
+	s.advanceExtraLocked()
 	s.creditLocked(mediumWindow / 2)
 	return n, nil
 }
@@ -82,11 +87,20 @@ func (s *Stream) Expect(n int) {
 	t := s.trunk
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	ahead := n + smallWindow // or the end of a response would wait for credit
-	fitsWindow := min(s.owed+n, wideWindow) <= t.offer.window()
-	if !fitsWindow && ahead-s.in.size > s.expecting && s.err == nil {
+	if fitsWindow := min(s.owed+n, wideWindow) <= t.offer.window(); fitsWindow {
+		return
+	}
+	if t.needsExtraWindows() {
+		s.widenLocked(n + pipelineExtra) // for the next value of that size, with what has already arrived of this one
+	}
+	s.expectLocked(n + smallWindow) // or the end of a response would wait for credit
+}
+
+// expectLocked lets the other side send so many bytes beyond those that were read.
+func (s *Stream) expectLocked(ahead int) {
+	if ahead-s.in.size > s.expecting && s.err == nil {
 		s.expecting = ahead - s.in.size
-		t.main.addHeaderLocked(header{stream: s.id, credit: s.read + uint32(ahead), flags: expects})
+		s.trunk.main.addHeaderLocked(header{stream: s.id, credit: s.read + uint32(ahead), flags: expects})
 	}
 }
 
@@ -266,6 +280,7 @@ func (s *Stream) dropInputLocked() {
 	before := s.in.size
 	s.in = input{}
 	s.chargeLocked(before)
+	s.releaseExtraLocked()
 }
 
 // endLocked removes s from its trunk, unless that is done.
