@@ -55,7 +55,7 @@ type numbering struct {
 // number sets the Numbering of an attempt at commands.
 func (s *session) number(commands []command, a *attempt) {
 	n, latest := &s.numbering, a.At.latest()
-	n.Repeat, n.FirstSent = a.Numbers.Repeat, latest.clockAt(a.Numbers.Given)
+	n.Repeat, n.FirstSent, n.Defers = a.Numbers.Repeat, latest.clockAt(a.Numbers.Given), latest.defers
 	if !n.Repeat {
 		s.beginRound(commands)
 	}

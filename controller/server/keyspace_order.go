@@ -64,10 +64,10 @@ func useOf(table *route.Table, op *attune.Op) shardUse {
 // noteFailure is called when op has failed with err.
 func (d *dispatcher) noteFailure(op *attune.Op, err error) {
 	table := d.gate.Table()
-	if !table.Sharded() || len(table.Map.Spaces) == 1 || op.Verb == attune.Flush {
+	if !table.HasSeveralKeyspaces() || op.Verb == attune.Flush {
 		return
 	}
-	if op.Numbered() {
+	if op.Numbered() && d.commands.numbering.Defers {
 		d.commands.numbering.deferral.noteFailure(table.Map.Spaces.Of(op.Key.Text))
 	}
 	if err == nil || !failure.Find(err.Error()).OfShard() {

@@ -9,7 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/lab/history"
+	"github.com/attunekv/attune/protocol"
 )
 
 // handOverLock has a client write a value and release its lock in one pipeline, just after a fault has begun. Another client
@@ -139,6 +142,29 @@ func TestSimPipelineWritesToAKeyspaceBesideOneThatHasFailed(t *testing.T) {
 			}
 			if took := time.Since(began); took > c.timeouts*time.Second+500*time.Millisecond {
 				w.t.Errorf("the pipeline has taken %v, want %d timeouts", took, c.timeouts)
+			}
+		}
+	})
+}
+
+// A proxy of release 0.10.0 does not ask for the deferral, and would fail each deferred write.
+func TestSimWritesAreDeferredOnlyIfTheProxyAsks(t *testing.T) {
+	simulate(t, shape{level: linearizable, controllers: 3, shards: 1, keyspaces: "page: level=eventual"}, func(w *world) {
+		time.Sleep(10 * time.Second)
+		w.kill(w.n(2), w.n(3))
+		time.Sleep(5 * time.Second)
+		const writes = "add other 0 0 1\r\nv\r\nset page:1 0 0 1\r\nv\r\n"
+		for i, want := range []string{"STORED", "SERVER_ERROR " + failure.Deferred.Error()} {
+			a, _ := protocol.ParseAnnouncement([]byte(w.firstLine(w.n(1), protocol.ReadinessCommand)))
+			n := protocol.Numbering{First: attune.WriteID{Slot: 7, Round: uint32(i + 1)}, Bytes: uint32(len(writes)), FirstSent: a.Clock}
+			n.Defers = i == 1 && a.Defers
+			c := w.pipeline(w.n(1))
+			defer c.Close()
+			w.must(c.ask(string(n.Append(nil, false))+writes, "SERVER_ERROR "))
+			_, err := c.replies.ReadString('\n')
+			w.must(err)
+			if line, _ := c.replies.ReadString('\n'); strings.TrimSpace(line) != want {
+				w.t.Errorf("with %+v, the second write gets %q", n, line)
 			}
 		}
 	})
