@@ -2,11 +2,13 @@ package route
 
 import (
 	"cmp"
+	"errors"
 	"math/bits"
 	"slices"
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/report/failure"
 )
 
 // fitness is how likely a holder is to execute commands; lower is better.
@@ -56,6 +58,24 @@ func (rt *Router) Holders(number int) (ids []uint64) {
 		ids = append(ids, h.id)
 	}
 	return ids
+}
+
+// LacksQuorum reports whether a linearizable or sequential shard has no quorum, as far as this controller can tell without asking.
+func (rt *Router) LacksQuorum(table *Table, number int) bool {
+	if table.Map.Space(number).Gossips() {
+		return false
+	}
+	if sh := table.Local[number]; sh != nil {
+		err := sh.Engine.Health()
+		return errors.Is(err, failure.NoQuorum) || errors.Is(err, failure.DiskHangs)
+	}
+	holders, responding := table.Holders(number), 0
+	for _, id := range holders {
+		if rt.c.Responds(id) {
+			responding++
+		}
+	}
+	return 2*responding <= len(holders)
 }
 
 // chooseHolder returns the controller to which a sub-batch is sent first, or 0 if there is none. connection is nil for

@@ -2,7 +2,9 @@ package server
 
 import (
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/report/failure"
@@ -67,23 +69,46 @@ func (d *dispatcher) noteFailure(op *attune.Op, err error) {
 	if !table.HasSeveralKeyspaces() || op.Verb == attune.Flush {
 		return
 	}
+	space := table.Map.Spaces.Of(op.Key.Text)
 	if op.Numbered() && d.commands.numbering.Defers {
-		d.commands.numbering.deferral.noteFailure(table.Map.Spaces.Of(op.Key.Text))
+		d.commands.numbering.deferral.noteFailure(space)
 	}
-	if err == nil || !failure.Find(err.Error()).OfShard() {
+	use := useOf(table, op)
+	if err == nil || !isOutage(err) || d.failedShards[use] != nil {
 		return
 	}
 	if d.failedShards == nil {
 		d.failedShards = make(map[shardUse]error)
 	}
-	use := useOf(table, op)
-	d.failedShards[use] = failure.Skipped
+	later := failure.Skipped
 	if use.reads {
-		d.failedShards[use] = err
+		later = err
+	}
+	d.failedShards[use] = later
+	if use.reads && !readsNeedQuorum(space, err) {
+		return
+	}
+	// An outage usually hits many shards, and each would cost another op-timeout.
+	for _, number := range space.Numbers() {
+		if d.gate.Router().LacksQuorum(table, number) {
+			d.failedShards[shardUse{number, use.reads}] = later
+		}
 	}
 }
 
-// failureOfShard returns the error for op if its shard has failed an earlier command of the batch, and else nil. Otherwise
+// isOutage reports whether err is likely to fail the next command for its shard, too.
+func isOutage(err error) bool {
+	kind := failure.Find(err.Error())
+	return kind.OfShard() || error(kind) == failure.DiskHangs
+}
+
+// readsNeedQuorum reports whether a read that has failed with err shows that its keyspace serves none without a quorum.
+func readsNeedQuorum(space *placement.Space, err error) bool {
+	kind := error(failure.Find(err.Error()))
+	return config.LevelOf(space) == consistency.Linearizable && (kind == failure.NoQuorum || kind == failure.DiskHangs)
+}
+
+// failureOfShard returns the error for op if an earlier command of the batch has found its shard down, and else nil. Otherwise
 // a pipeline would wait for op-timeout each time that it returns to a keyspace which is down.
 func (d *dispatcher) failureOfShard(table *route.Table, op *attune.Op) error {
 	if d.failedShards == nil || op.Verb == attune.Flush {

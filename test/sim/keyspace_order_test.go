@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/protocol"
 )
@@ -115,34 +116,74 @@ func (w *world) eachPair(f func(first, second, third *machine)) {
 }
 
 func TestSimPipelineWritesToAKeyspaceBesideOneThatHasFailed(t *testing.T) {
-	everyLevel(t, orderedLevels[:1], shape{controllers: 3, shards: 1, keyspaces: "page: level=eventual"}, func(w *world) {
-		direct, proxied := w.pipeline(w.n(1)), w.pipelineTo(w.startProxies()[0])
-		defer direct.Close()
-		w.must(proxied.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n"))
-		w.kill(w.n(2), w.n(3))
-		time.Sleep(5 * time.Second)
-		const pairs, add, set = 20, "add other 0 0 1\r\nv\r\n", "set page:1 0 0 1\r\nv\r\n"
-		for _, c := range []struct {
-			*pipeline
-			failing  string
-			timeouts time.Duration
-		}{
-			{direct, add, 1}, {direct, "get other\r\n", 1},
-			{proxied, add, 4}, {proxied, add, 1}, // the proxy repeats only the first failure
-		} {
-			began := time.Now()
-			c.SetDeadline(began.Add(patience))
-			_, err := io.WriteString(c, strings.Repeat(c.failing+set, pairs))
+	for name, s := range map[string]shape{
+		"one shard":     {controllers: 3, shards: 1},
+		"shards":        {controllers: 3, shards: 6},
+		"remote shards": {controllers: 5, shards: 6, replicas: 3},
+	} {
+		s.level, s.keyspaces = linearizable, "page: level=eventual shards=1"
+		t.Run(name, func(t *testing.T) { simulate(t, s, (*world).writeBesideAFailedKeyspace) })
+	}
+}
+
+func (w *world) writeBesideAFailedKeyspace() {
+	p, err := w.placement(w.n(1))
+	w.must(err)
+	pages := slices.IndexFunc(p.Shards, func(sh status.ShardPlacement) bool { return sh.Keyspace == "page:" })
+	survivor := w.holders(p.Shards[pages])[0]
+	direct, proxied := w.pipeline(survivor), w.pipelineTo(w.startProxies()[slices.Index(w.machines, survivor)])
+	defer direct.Close()
+	w.must(proxied.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n"))
+	w.kill(w.except(survivor)...)
+	time.Sleep(5 * time.Second)
+	const pairs, add, set = 20, "add other%d 0 0 1\r\nv\r\n", "set page:1 0 0 1\r\nv\r\n"
+	for i, c := range []struct {
+		*pipeline
+		failing  string
+		timeouts time.Duration
+	}{
+		{direct, add, 1}, {direct, "get other%d\r\n", 1},
+		{proxied, add, 4}, {proxied, add, 1}, // the proxy repeats only the first failure
+	} {
+		var commands []byte
+		for key := range pairs {
+			commands = fmt.Appendf(commands, c.failing+set, key)
+		}
+		began := time.Now()
+		c.SetDeadline(began.Add(patience))
+		_, err := c.Write(commands)
+		w.must(err)
+		for j := range 2 * pairs {
+			line, err := c.replies.ReadString('\n')
+			if want := []string{"SERVER_ERROR ", "STORED"}[j%2]; !strings.HasPrefix(line, want) {
+				w.t.Fatalf("command %d of pipeline %d gets %q: %v", j, i, line, err)
+			}
+		}
+		if took := time.Since(began); took > c.timeouts*time.Second+500*time.Millisecond {
+			w.t.Errorf("pipeline %d has taken %v, want %d timeouts", i, took, c.timeouts)
+		}
+	}
+}
+
+func TestSimPipelineWaitsOnceForStalledDisks(t *testing.T) {
+	simulate(t, shape{level: linearizable, controllers: 3, shards: 2, durable: true, keyspaces: "page: level=eventual shards=1"}, func(w *world) {
+		w.hangDisk(w.n(2))
+		w.hangDisk(w.n(3))
+		defer w.mendDisk(w.n(2))
+		defer w.mendDisk(w.n(3))
+		time.Sleep(10 * time.Second)
+		c, began := w.pipeline(w.n(1)), time.Now()
+		defer c.Close()
+		const pairs = 10
+		c.SetDeadline(began.Add(patience))
+		_, err := io.WriteString(c, strings.Repeat("delete k\r\ndelete page:k\r\n", pairs))
+		w.must(err)
+		for range 2 * pairs {
+			_, err := c.replies.ReadString('\n')
 			w.must(err)
-			for i := range 2 * pairs {
-				line, err := c.replies.ReadString('\n')
-				if want := []string{"SERVER_ERROR ", "STORED"}[i%2]; !strings.HasPrefix(line, want) {
-					w.t.Fatalf("command %d gets %q: %v", i, line, err)
-				}
-			}
-			if took := time.Since(began); took > c.timeouts*time.Second+500*time.Millisecond {
-				w.t.Errorf("the pipeline has taken %v, want %d timeouts", took, c.timeouts)
-			}
+		}
+		if took := time.Since(began); took > 1500*time.Millisecond {
+			w.t.Errorf("the pipeline has taken %v, want one timeout", took)
 		}
 	})
 }
@@ -160,9 +201,7 @@ func TestSimWritesAreDeferredOnlyIfTheProxyAsks(t *testing.T) {
 			n.Defers = i == 1 && a.Defers
 			c := w.pipeline(w.n(1))
 			defer c.Close()
-			w.must(c.ask(string(n.Append(nil, false))+writes, "SERVER_ERROR "))
-			_, err := c.replies.ReadString('\n')
-			w.must(err)
+			w.must(c.ask(string(n.Append(nil, false))+writes, "SERVER_ERROR "+failure.NoQuorum.Error()+"\r\n"))
 			if line, _ := c.replies.ReadString('\n'); strings.TrimSpace(line) != want {
 				w.t.Errorf("with %+v, the second write gets %q", n, line)
 			}
