@@ -76,10 +76,14 @@ func (set *Set) needsPeersLimits() bool {
 }
 
 // memoryLimit returns the memory-limit of a peer, or 0 if it has none. As with offers, a peer that does not respond does not keep
-// the others below their own limits.
-func (r *peerRoom) memoryLimit() int64 {
+// the others below their own limits. If forValues is set, a limit counts only if it covers values, too: a peer with an external
+// backend holds the same items in far less memory.
+func (r *peerRoom) memoryLimit(forValues bool) int64 {
 	i := slices.IndexFunc(r.rooms, func(of status.Room) bool { return of.Limit == status.MemoryLimit })
 	if i < 0 || r.silent&status.WithRooms != 0 {
+		return 0
+	}
+	if hasValues := len(r.rooms[i].Shards) > 0; forValues && !hasValues {
 		return 0
 	}
 	return r.rooms[i].Size

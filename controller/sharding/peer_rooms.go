@@ -184,12 +184,14 @@ func (set *Set) applyRoomsLocked() {
 	p, table := &set.rooms, set.gate.Table()
 	allDown, smallest := p.ownDown, make(map[int]int64)
 	var leastMemory int64
+	only := table.Here(0)
+	holdsValues := only != nil && !only.Remote
 	for _, m := range set.roomPeersLocked() {
 		peer := cmp.Or(p.of[m.ID], new(peerRoom))
 		if m.Alive && peer.mayHaveValues() {
 			allDown = false
 		}
-		if limit := peer.memoryLimit(); limit > 0 {
+		if limit := peer.memoryLimit(holdsValues); limit > 0 {
 			leastMemory = bounded(limit, leastMemory)
 		}
 		for _, r := range peer.rooms {
@@ -204,7 +206,7 @@ func (set *Set) applyRoomsLocked() {
 	for _, sh := range p.lasting {
 		sh.Replica.Room.SetPeersSize(smallest[sh.Number])
 	}
-	if only := table.Here(0); only != nil {
+	if only != nil {
 		only.Replica.Room.SetPeersLimit(leastMemory)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/replica/policy"
+	"github.com/attunekv/attune/test/simcache"
 )
 
 // The index is too large for its sketch to be rebuilt at once. The writes after the flush reach n3 before the flush does.
@@ -91,6 +92,33 @@ func TestSimSmallestMemoryLimitApplies(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A follower has moved its values to a server, and needs far less memory than its peers.
+func TestSimLimitOfAnIndexDoesNotApplyToValues(t *testing.T) {
+	const small = 16 << 20
+	var external string
+	s := shape{level: linearizable, controllers: 3, serversEach: 1, server: simcache.Options{Memory: 8 * small}}
+	s.tune = func(c *controller.Config) {
+		c.MemoryLimit = small
+		if c.Name != external {
+			c.Backend, c.MemoryLimit = "embedded", 4*small
+		}
+	}
+	simulate(t, s, func(w *world) {
+		leader := w.leader(w.machines...)
+		follower := w.except(leader)[0]
+		w.kill(follower)
+		external = follower.name
+		w.start(follower)
+		w.await("they are ready", w.allReady)
+		all := keys("k", 2*small/len(largeFiller))
+		w.pour(leader, all, largeFiller, 10, 20*time.Millisecond)
+		time.Sleep(settling)
+		if items := w.figure(leader, "curr_items"); items < len(all) {
+			w.t.Errorf("%d of %d items are left", items, len(all))
+		}
+	})
 }
 
 // n3 misses more than the log holds, and installs the difference while writes go on. Then it restarts.
