@@ -45,6 +45,14 @@ func copying(before, after *placement.Map, prefix string) change {
 func (ch *change) adds() bool     { return ch.from != nil && ch.from.Prefix != ch.prefix }
 func (ch *change) replaces() bool { return ch.from != nil && ch.from.Prefix == ch.to.Prefix }
 
+// affectsRoom reports whether the change may take room from any item. A new limit for TTLs, for example, takes none.
+func (ch *change) affectsRoom() bool {
+	sameRoom := func(a, b placement.Space) bool {
+		return a.Prefix == b.Prefix && a.Memory == b.Memory && a.Eviction == b.Eviction && a.Replicas == b.Replicas
+	}
+	return ch.from != nil || ch.before.Replicas != ch.after.Replicas || !slices.EqualFunc(ch.before.Spaces, ch.after.Spaces, sameRoom)
+}
+
 // forecast is a change, and the state of the cluster that it meets.
 type forecast struct {
 	change

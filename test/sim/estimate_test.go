@@ -106,6 +106,19 @@ func TestSimChangeThatEvictsNeedsConsent(t *testing.T) {
 	})
 }
 
+// The estimate is incomplete, as a controller has just crashed.
+func TestSimChangeThatTakesNoRoomNeedsNoConsent(t *testing.T) {
+	simulate(t, shape{level: linearizable, controllers: 3, keyspaces: "a: memory=30%"}, func(w *world) {
+		w.kill(w.except(w.n(1), w.leader(w.machines...))[0])
+		_, err := w.command(w.n(1), "/keyspaces", "action", "set", "prefix", "a:", "option", "memory=40%")
+		if !strings.Contains(fmt.Sprint(err), "evict=1") {
+			w.t.Errorf("a new share: %v", err)
+		}
+		_, err = w.command(w.n(1), "/keyspaces", "action", "set", "prefix", "a:", "option", "max-ttl=1h")
+		w.must(err)
+	})
+}
+
 func TestSimEstimatesAreNearTheEvictions(t *testing.T) {
 	fullCaches(t, func(w *world, fill func()) {
 		if !w.sharded() {
