@@ -11,8 +11,10 @@ import (
 	"github.com/attunekv/attune/lab/history"
 )
 
-// writesIn returns how often the disks are written, or probed, within a period.
-func (w *world) writesIn(period time.Duration) (n int64) {
+// requireOnlyProbes requires that the disks are probed, and not written, for a period.
+func (w *world) requireOnlyProbes(period time.Duration) {
+	w.t.Helper()
+	var n int64
 	for _, m := range w.machines {
 		n -= m.disk.all.Load()
 	}
@@ -20,7 +22,9 @@ func (w *world) writesIn(period time.Duration) (n int64) {
 	for _, m := range w.machines {
 		n += m.disk.all.Load()
 	}
-	return n
+	if probes := int64(len(w.machines)) * int64(period/(500*time.Millisecond)); n > probes {
+		w.t.Errorf("%d writes, of which only %d are probes", n, probes)
+	}
 }
 
 // firstLine returns the first line of the reply to a command.
@@ -52,13 +56,11 @@ func TestSimIdleControllerWritesNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			everyLevel(t, orderedLevels, s, func(w *world) {
 				const period = 20 * time.Second
-				probes, items := int64(len(w.machines))*int64(period/(500*time.Millisecond)), w.items()
+				items := w.items()
 				w.say(w.n(1), "set brief 0 1 1\r\nv\r\nset k 0 2 1\r\nv\r\ntouch k 100\r\n", "STORED\r\nSTORED\r\nTOUCHED\r\n")
 				expiry := time.Now().Add(100 * time.Second)
 				time.Sleep(2 * period)
-				if n := w.writesIn(period); n > probes {
-					w.t.Errorf("%d writes, of which only %d are probes", n, probes)
-				}
+				w.requireOnlyProbes(period)
 				w.requireExpiry("k", expiry)
 				time.Sleep(time.Until(expiry) + period)
 				if n := w.items(); n != items {
@@ -101,6 +103,46 @@ func TestSimIdleTimeCountsTowardsExpiry(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A member misses the idle time, and returns with a wall clock that is behind. It has the whole log, so it may be elected.
+func TestSimClockBehindAtBootUndoesNoIdleTime(t *testing.T) {
+	simulate(t, shape{level: linearizable, controllers: 3, durable: true}, func(w *world) {
+		for round := range 8 {
+			leader := w.leader(w.machines...)
+			wrong := w.except(leader)[round%2]
+			w.shiftClock(wrong, time.Hour)
+			time.Sleep(time.Second)
+			end := time.Now().Add(time.Minute)
+			all := w.tokens(fmt.Sprint("k", round), time.Minute)
+			time.Sleep(time.Second)
+			w.kill(wrong)
+			time.Sleep(30 * time.Second)
+			w.kill(leader)
+			killed := time.Now()
+			w.start(wrong)
+			w.await("both are ready", w.allReady)
+			outage := time.Since(killed)
+			w.start(leader)
+			w.awaitHealthy()
+			time.Sleep(time.Until(end) - 2*time.Second)
+			w.must(w.have(all, "v"))
+			time.Sleep(outage + 3*time.Second)
+			w.must(w.have(all, ""))
+		}
+	})
+}
+
+func TestSimIdleLogWaitsForADelayedFlush(t *testing.T) {
+	durableLayouts(t, orderedLevels, 3, func(w *world) {
+		const period = 20 * time.Second
+		all, end := w.fill(w.n(1), "k", 10, "v"), time.Now().Add(100*time.Second)
+		w.say(w.n(1), "flush_all 100\r\n", "OK\r\n")
+		time.Sleep(period)
+		w.requireOnlyProbes(period)
+		w.kill(w.leader(w.machines...))
+		w.expireAt(all, end)
+	})
 }
 
 func TestSimErrorsNameStalledDisks(t *testing.T) {

@@ -11,8 +11,10 @@ import (
 //
 //	MsgHeartbeat      Index: the log clock. LogTerm: set if nothing changes between the entry Commit and that time
 //	MsgHeartbeatResp  Index: set by a member that reads these fields
+//	MsgVoteResp       Index: the time of the voter's replica, if it grants the vote
 //
-// So the members still know the log clock, by which they count downtime, and report the remaining TTLs.
+// So the members still know the log clock, by which they count downtime, and report the remaining TTLs. A member that has missed
+// the idle time has the whole log, and may be elected with a clock that is behind. Its voters keep it from undoing that time.
 
 // olderPeerFor is how long the leader goes on with entries for a member of release 0.10.0, which has the time only from these.
 const olderPeerFor = electionTicks * TickEvery
@@ -55,6 +57,10 @@ func (c *Core) attachTime(m *pb.Message) {
 		}
 	case pb.MsgHeartbeatResp:
 		m.Index = new(uint64(1))
+	case pb.MsgVoteResp:
+		if isGrantedVote(m) {
+			m.Index = new(uint64(c.cfg.Machine.Now()))
+		}
 	}
 }
 
@@ -63,6 +69,8 @@ func (c *Core) noteTime(m *pb.Message) {
 	switch {
 	case m.GetType() == pb.MsgHeartbeatResp && m.Index == nil:
 		c.idling.olderUntil = c.now + olderPeerFor
+	case isGrantedVote(m) && m.GetTerm() == c.term && int64(m.GetIndex()) > c.leaderTime():
+		c.clock.set(int64(m.GetIndex()), c.mono())
 	case m.GetType() != pb.MsgHeartbeat || m.Index == nil:
 	case m.GetTerm() >= max(c.term, c.clock.heardIn):
 		now := int64(m.GetIndex())
