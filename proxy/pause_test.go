@@ -184,3 +184,24 @@ func TestPauseGivesUpOnAClientWithinACommand(t *testing.T) {
 		}
 	})
 }
+
+// The next program would answer its later commands, whose client still waits for the response to mn.
+func TestReloadDoesNotKeepASessionThatIsToEnd(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		u := s.connect()
+		u.ask("get k\r\n", "END\r\n")
+		s.failAll()
+		u.send("incr n 1 noreply\r\nmn\r\n")
+		time.Sleep(10 * time.Millisecond)
+		u.send("get k\r\n")
+		for isOpen := true; isOpen; isOpen = s.proxy.counts.open.Load() > 0 {
+			_ = s.proxy.Pause(true, func(state reload.State) error { // it returns the result of this
+				if len(state.Clients) > 0 {
+					s.t.Fatal("the state has the session")
+				}
+				return nil
+			})
+			time.Sleep(time.Nanosecond) // lets the session end
+		}
+	})
+}

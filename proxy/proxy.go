@@ -108,8 +108,8 @@ func New(o Options) *Proxy {
 	return p
 }
 
-// Serve serves clients until ctx ends. It then closes the listeners, finishes the commands in flight for up to 5 s, and
-// returns when all of its goroutines have ended.
+// Serve serves clients until ctx ends. It then closes the listeners, finishes the commands in flight for up to 5 s, fails
+// the rest, and returns when all of its goroutines have ended.
 func (p *Proxy) Serve(ctx context.Context) {
 	running, abort := context.WithCancel(context.WithoutCancel(ctx))
 	var following sync.WaitGroup

@@ -29,9 +29,7 @@ func (s *session) tunnel() {
 	}
 	s.ended = true
 	defer s.route.closeAll()
-	s.port.proxy.readers.leave(&s.reader) // it has no place between two commands
-	s.client.SetReadDeadline(time.Time{}) // that of a pause
-	s.keepDeadlineOfStop()
+	s.leaveReaders() // it has no place between two commands
 	a := retry.Single(s.port, s.port.Current(), retry.Writes, time.Now())
 	connected := false
 	if a.At != nil {
