@@ -65,6 +65,21 @@ type pass struct {
 	done    chan struct{}
 	// isExact is set if the process may end after it. It then leaves no debt in the files that has ended, unless some are not in memory.
 	isExact bool
+	// lacksDebts is set if the files may lack debts that are in memory. It is valid once the pass is done.
+	lacksDebts bool
+}
+
+// hasStoredAll reports whether p is done, and has left all debts in the files. p may be nil.
+func (p *pass) hasStoredAll() bool {
+	if p == nil {
+		return false
+	}
+	select {
+	case <-p.done:
+		return !p.lacksDebts
+	default:
+		return false
+	}
 }
 
 // await returns when p is done, or is older than limit. So while the disk hangs, only the first clients wait. p may be nil.

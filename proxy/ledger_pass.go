@@ -57,6 +57,7 @@ func (l *ledger) makePass() {
 			l.load(w, *payer)
 			l.compact(w, p.isExact)
 		}
+		p.lacksDebts = p.lacksDebts || w.isStale
 	}
 }
 
@@ -133,7 +134,7 @@ func (l *ledger) compact(w *window, isExact bool) {
 	isPaid := left == 0 && w.file.Size() > 0
 	hasEnded := isExact && w.records > left
 	isDue := w.isStale || isPaid || hasEnded || w.records > 2*left+compactionSlack
-	mayTry := isExact || !time.Now().Before(w.retryAt)
+	mayTry := isExact || left == 0 || !time.Now().Before(w.retryAt) // after the last debt, no further pass may come
 	if !isDue || !mayTry || !w.hasAllLoaded() {
 		return
 	}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/proxy/debtfile"
-	"github.com/attunekv/attune/proxy/reload"
 )
 
 // stored is a stage whose proxy has a state directory.
@@ -175,15 +174,23 @@ func TestDebtThatHasEndedDoesNotReturnAfterAReload(t *testing.T) {
 	})
 }
 
-func TestDebtsInTheHandoverOfRelease0100AreTakenOver(t *testing.T) {
-	play(t, nil, func(s *stage) {
-		s.failAll()
-		s.connect().ask("get k\r\n", serverError(failure.NoQuorum))
-		written := time.Now().Add(-time.Minute)
-		s.succeed(func(o *Options) {
-			o.Former.Ports[0].Debtors = []reload.Debtor{{Debts: []reload.Debt{{Key: []byte("k"), Age: time.Second}}}}
+func TestReloadHandsDebtsOverOnlyIfTheFilesLackSome(t *testing.T) {
+	for limit, debtors := range map[int64]int{1 << 20: 0, 1: 1} {
+		playStored(t, 4<<20, limit, func(s *stored) {
+			s.connect().ask("delete k\r\n", removalOwed(failure.NoQuorum))
+			if saved := s.state().Ports[0].Debtors; len(saved) != debtors {
+				t.Errorf("with files of %d bytes, the state has %v", limit, saved)
+			}
 		})
-		s.expectRemoval(written, "yes", true)
+	}
+}
+
+func TestFileIsRemovedRightAfterAnError(t *testing.T) {
+	playStored(t, 4<<20, 60, func(s *stored) {
+		u := s.connect()
+		u.ask("delete j\r\n", removalOwed(failure.NoQuorum))
+		u.ask("delete k\r\n", removalOwed(failure.NoQuorum)) // it does not fit
+		s.endOutage()
 	})
 }
 

@@ -101,10 +101,6 @@ func (p *Proxy) Pause(insist bool, handOver func(reload.State) error) error {
 		if lost := int(p.counts.open.Load()) - len(held); lost > 0 {
 			p.o.Log.Warn("the reload ends connections that are within a command", zap.Int("connections", lost))
 		}
-		for _, pt := range p.ports {
-			pt.ledger.settle().await(readWait)
-			pt.logUnpaid()
-		}
 		// A session that is not held must not use a slot of the state, or two rounds would have the same number.
 		free := p.slots.takeAll()
 		defer p.slots.give(free...)

@@ -50,7 +50,7 @@ type Options struct {
 	Memory int64
 	// Timeout is the time after which a command fails. If it is 0, the times of package retry decide.
 	Timeout time.Duration
-	// Debts is where the keys of failed writes outlast the process. If it is nil, a stop or a reload forgets them.
+	// Debts is where the keys of failed writes outlast the process. If it is nil, a stop forgets them.
 	Debts *debtfile.Dir
 	// Cache is the memory for copies of items, in bytes; 0 means none. Such copies need Linux, or a LeaseClock.
 	Cache int64

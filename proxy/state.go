@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -33,7 +34,19 @@ func (p *Proxy) Controllers() reload.State {
 // save returns the state of a proxy whose sessions are held.
 func (p *Proxy) save(sessions []*session, free []attune.WriteID) reload.State {
 	state := p.Controllers()
+	var settled []*pass
+	for _, pt := range p.ports {
+		settled = append(settled, pt.ledger.settle())
+	}
+	for _, pass := range settled {
+		pass.await(readWait)
+	}
 	state.PausedAt = time.Now()
+	for i, pt := range p.ports {
+		if !settled[i].hasStoredAll() {
+			state.Ports[i].Debtors = pt.saveDebts(state.PausedAt)
+		}
+	}
 	for _, s := range sessions {
 		state.Clients = append(state.Clients, s.save(state.PausedAt))
 	}
@@ -80,7 +93,19 @@ func restoreTime(age time.Duration, pausedAt time.Time) time.Time {
 	return now.Add(-max(now.Sub(pausedAt), 0)).Add(-age)
 }
 
-// restoreDebts takes over the debts in the handover of release 0.10.0, which has no files.
+func (pt *port) saveDebts(pausedAt time.Time) (saved []reload.Debtor) {
+	for as, debts := range pt.debts.some(math.MaxInt) {
+		debtor := reload.Debtor{User: []byte(as.user), Password: []byte(as.password)}
+		for _, d := range debts {
+			age, lastingAge := saveTime(d.before, pausedAt), saveTime(d.lastingBefore, pausedAt)
+			debtor.Debts = append(debtor.Debts, reload.Debt{Key: []byte(d.key), Age: age, LastingAge: lastingAge})
+		}
+		saved = append(saved, debtor)
+	}
+	return saved
+}
+
+// restoreDebts takes over the debts that the former program could not leave in files.
 func (p *Proxy) restoreDebts(former reload.State) {
 	for _, saved := range former.Ports {
 		pt, _ := p.listenerAt(saved.Listener)
