@@ -231,6 +231,7 @@ func TestProxyReloadsUnderLoadOrChangesNothing(t *testing.T) {
 	for reason, change := range map[string]func(){
 		"did you mean":           func() { p.configure(controllers, listen, "lisen = :1") },
 		"address already in use": func() { p.configure(controllers, listen+", "+controller.Admin) },
+		"not a directory":        func() { p.configure(controllers, listen, "state-dir = "+p.path("log/state")) },
 		"unknown flag":           func() { p.install(older) },
 		"no such file":           func() { p.install(p.path("missing")) },
 	} {
@@ -244,7 +245,7 @@ func TestProxyReloadsUnderLoadOrChangesNothing(t *testing.T) {
 		p.configure(controllers, listen)
 	}
 	p.reload("ok", 2)
-	p.await("/metrics", `attune_proxy_reloads_total{result="failed"} 4`)
+	p.await("/metrics", `attune_proxy_reloads_total{result="failed"} 5`)
 
 	attunetest.Eventually(t, "it outlasts signals at any moment", func() bool {
 		p.signal(syscall.SIGHUP)
