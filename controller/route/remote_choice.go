@@ -60,14 +60,20 @@ func (rt *Router) Holders(number int) (ids []uint64) {
 	return ids
 }
 
-// LacksQuorum reports whether a linearizable or sequential shard has no quorum, as far as this controller can tell without asking.
-func (rt *Router) LacksQuorum(table *Table, number int) bool {
+// MissingQuorum returns an error if a linearizable or sequential shard has no quorum, as far as this controller can tell
+// without asking.
+func (rt *Router) MissingQuorum(table *Table, number int) error {
 	if table.Map.Space(number).Gossips() {
-		return false
+		return nil
 	}
 	if sh := table.Local[number]; sh != nil {
-		err := sh.Engine.Health()
-		return errors.Is(err, failure.NoQuorum) || errors.Is(err, failure.DiskHangs)
+		health := sh.Engine.Health()
+		for _, cause := range []error{failure.NoQuorum, failure.DiskHangs} {
+			if errors.Is(health, cause) {
+				return cause
+			}
+		}
+		return nil
 	}
 	holders, responding := table.Holders(number), 0
 	for _, id := range holders {
@@ -75,7 +81,10 @@ func (rt *Router) LacksQuorum(table *Table, number int) bool {
 			responding++
 		}
 	}
-	return 2*responding <= len(holders)
+	if 2*responding <= len(holders) {
+		return failure.NoQuorum
+	}
+	return nil
 }
 
 // chooseHolder returns the controller to which a sub-batch is sent first, or 0 if there is none. connection is nil for

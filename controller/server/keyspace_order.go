@@ -80,18 +80,18 @@ func (d *dispatcher) noteFailure(op *attune.Op, err error) {
 	if d.failedShards == nil {
 		d.failedShards = make(map[shardUse]error)
 	}
-	later := failure.Skipped
-	if use.reads {
-		later = err
+	d.failedShards[use] = err
+	if !use.reads && failure.OutcomeOf(err.Error()) == failure.Unknown {
+		d.failedShards[use] = failure.Skipped
 	}
-	d.failedShards[use] = later
 	if use.reads && !readsNeedQuorum(space, err) {
 		return
 	}
-	// An outage usually hits many shards, and each would cost another op-timeout.
+	// An outage usually hits many shards, and each would cost another op-timeout. Their writes must not get failure.Skipped,
+	// which promises the proxy that no later batch executes a write there.
 	for _, number := range space.Numbers() {
-		if d.gate.Router().LacksQuorum(table, number) {
-			d.failedShards[shardUse{number, use.reads}] = later
+		if why := d.gate.Router().MissingQuorum(table, number); why != nil {
+			d.failedShards[shardUse{number, use.reads}] = why
 		}
 	}
 }

@@ -310,16 +310,21 @@ func (r *Round[C]) giveUp() {
 		r.gaveUp = why
 	}
 	lastChance := !r.isFinal && why != Alone
-	concerned := r.rest()
-	if r.results.deferred > r.settled {
-		concerned = r.commands[r.settled:r.results.deferred]
-	}
-	for i, c := range concerned {
+	for i, c := range r.rest() {
 		untried := c.progress == skipped || (r.kind == Reads && i > 0)
-		if c.Pending() && !(lastChance && untried) {
+		isSpared := (lastChance && untried) || r.isDeferred(r.settled+i)
+		if c.Pending() && !isSpared {
 			c.Fail(cmp.Or(c.fault, why))
 		}
 	}
 	r.isFinal = true
 	r.settle(len(r.commands))
+}
+
+// isDeferred reports whether the command at index i only waits for an earlier one that has failed in another keyspace. One whose
+// own shard is down does not, as another attempt would cost another timeout.
+func (r *Round[C]) isDeferred(i int) bool {
+	c, from := r.commands[i], r.results.deferred
+	isShardDown := c.progress == open && c.fault.Kind.OfShard()
+	return from > r.settled && i >= from && !isShardDown
 }

@@ -143,7 +143,7 @@ func (w *world) writeBesideAFailedKeyspace() {
 		timeouts time.Duration
 	}{
 		{direct, add, 1}, {direct, "get other%d\r\n", 1},
-		{proxied, add, 4}, {proxied, add, 1}, // the proxy repeats only the first failure
+		{proxied, add, 3}, {proxied, add, 1}, // the proxy repeats only the first failure
 	} {
 		var commands []byte
 		for key := range pairs {
@@ -159,7 +159,7 @@ func (w *world) writeBesideAFailedKeyspace() {
 				w.t.Fatalf("command %d of pipeline %d gets %q: %v", j, i, line, err)
 			}
 		}
-		if took := time.Since(began); took > c.timeouts*time.Second+500*time.Millisecond {
+		if took := time.Since(began); took > c.timeouts*time.Second+300*time.Millisecond {
 			w.t.Errorf("pipeline %d has taken %v, want %d timeouts", i, took, c.timeouts)
 		}
 	}
