@@ -76,7 +76,7 @@ func (s *session) open(a attempt) (*link, error) {
 		if a.StopsGreeting(watch.waited(now), now) != nil {
 			cancel()
 		} else if ctx.Err() == nil {
-			time.AfterFunc(checkEvery, check)
+			time.AfterFunc(watch.interval(), check)
 		}
 	}
 	defer time.AfterFunc(checkEvery, check).Stop()

@@ -67,8 +67,8 @@ func (l *link) Read(b []byte) (int, error) {
 	now := time.Now()
 	watch := stopwatch{last: now}
 	for {
-		if l.deadline.Sub(now) < checkEvery/2 { // it is too costly to set for each read
-			l.deadline = now.Add(checkEvery)
+		if left := l.deadline.Sub(now); left < checkEvery/2 || left > watch.interval() { // it is too costly to set for each read
+			l.deadline = now.Add(watch.interval())
 			l.conn.SetReadDeadline(l.deadline)
 		}
 		n, err := l.conn.Read(b)
