@@ -120,7 +120,10 @@ func TestSimClockBehindAtBootUndoesNoIdleTime(t *testing.T) {
 			time.Sleep(30 * time.Second)
 			w.kill(leader)
 			killed := time.Now()
+			w.partition(wrong)
 			w.start(wrong)
+			time.Sleep(3*time.Second + time.Duration(round)*170*time.Millisecond) // until both campaign, so that either may be first
+			w.heal()
 			w.await("both are ready", w.allReady)
 			outage := time.Since(killed)
 			w.start(leader)
