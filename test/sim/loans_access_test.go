@@ -204,7 +204,12 @@ func TestSimReaderCannotDelayWritesAgainAndAgain(t *testing.T) {
 		var waits []time.Duration
 		for end := time.Now().Add(lasts); time.Now().Before(end); {
 			c := hanging.connect()
-			hanging.warms(3*loan.Rest, func() { w.must(c.ask("get k\r\n", hit("k", "old"))) })
+			read := func() { w.must(c.ask("get k\r\n", hit("k", "old"))) }
+			// The first sublease is any rest of the leader's lease, and a short delay is forgiven. After a pause, the lease is new.
+			if hanging.warms(3*loan.Rest, read) {
+				time.Sleep(3 * advisedLease)
+				hanging.warms(advisedLease, read)
+			}
 			w.freeze(hanging.machine)
 			wait := took(func() { w.must(writer.ask(setOf("k", "old"), "STORED\r\n")) })
 			if wait > prompt {
@@ -213,7 +218,7 @@ func TestSimReaderCannotDelayWritesAgainAndAgain(t *testing.T) {
 			hanging.kill()
 			hanging.start()
 		}
-		if len(waits) != 1 {
+		if len(waits) != 1 || waits[0] < advisedLease/2 {
 			w.t.Errorf("writes have waited for %v", waits)
 		}
 		honest.warm(writer, "get k\r\n", hit("k", "old"))
