@@ -76,6 +76,24 @@ func TestAdminAddressDoesNotBypassDisableDumping(t *testing.T) {
 	h.want(200, "GET", "snapshot", "", "Authorization: Bearer token")
 }
 
+func TestAdminAddressDoesNotBypassDisableWatch(t *testing.T) {
+	t.Parallel()
+	cfg := gatewayConfig(t)
+	cfg.DisableWatch = true
+	if warnings, err := Check(cfg); err != nil || strings.Join(warnings, "") != config.NoWatch {
+		t.Errorf("the check returns %q, %v", warnings, err)
+	}
+	h := dialKeys(t, start(t, cfg))
+	h.base = strings.TrimSuffix(h.base, "keys/")
+	h.want(403, "HEAD", "watch", "")
+	h.want(200, "GET", "snapshot", "")
+
+	cfg.AdminTokenFile = authFile(t, "token")
+	h = dialKeys(t, start(t, cfg))
+	h.base = strings.TrimSuffix(h.base, "keys/")
+	h.want(200, "HEAD", "watch", "", "Authorization: Bearer token")
+}
+
 func TestCheckNamesTheLimitsOfTheAdminAddress(t *testing.T) {
 	t.Parallel()
 	logins, anonymous, token := authFile(t, "ann:x"), authFile(t, "ann:x", "anonymous"), authFile(t, "token")

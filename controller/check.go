@@ -95,6 +95,9 @@ func checkAccess(cfg *Config) (warnings []string, err error) {
 	if cfg.AdminListsNoKeys() {
 		warnings = append(warnings, config.NoListingOfKeys)
 	}
+	if cfg.AdminServesNoWatch() {
+		warnings = append(warnings, config.NoWatch)
+	}
 	return warnings, nil
 }
 

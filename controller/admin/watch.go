@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -45,6 +46,10 @@ type WatchEvent struct {
 // serveWatch answers GET /watch?prefix=... with a stream of events, until the client disconnects or
 // the controller stops.
 func (a *Server) serveWatch(w http.ResponseWriter, r *http.Request) {
+	if a.c.Settings().ServesNoWatch {
+		http.Error(w, config.NoWatch, http.StatusForbidden)
+		return
+	}
 	prefix := r.URL.Query().Get("prefix")
 	if len(prefix) > maxKey {
 		http.Error(w, fmt.Sprintf("no key is longer than %d bytes", maxKey), http.StatusBadRequest)
