@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/resource/sleep"
+	"github.com/attunekv/attune/internal/transport/mux"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )
@@ -67,6 +68,9 @@ func (s *session) openAtOnce(a *attempt) *link {
 
 // open opens a link. It gives up when the wait for a read would end.
 func (s *session) open(a attempt) (*link, error) {
+	if trunk := a.At.trunkForLinks(); trunk != nil {
+		return s.openOnTrunk(a, trunk)
+	}
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	watch := stopwatch{last: time.Now()}
@@ -81,6 +85,20 @@ func (s *session) open(a attempt) (*link, error) {
 	}
 	defer time.AfterFunc(checkEvery, check).Stop()
 	return openLink(ctx, a.At, s.login)
+}
+
+// openOnTrunk is open for a stream. It awaits the result of the login like any response, and so knows when that is waiting for the proxy.
+func (s *session) openOnTrunk(a attempt, trunk *mux.Trunk) (*link, error) {
+	l := newLink(a.At)
+	if err := l.openStream(trunk); err != nil {
+		return nil, err
+	}
+	l.wait = wait{ctx: s.ctx, attempt: a, isGreeting: true}
+	if err := l.sendWithLogin(s.login, nil); err != nil {
+		l.close()
+		return nil, err
+	}
+	return l, nil
 }
 
 // greet makes sure that the controller serves a new link. One that hangs, stops or has too many connections may have accepted

@@ -114,7 +114,7 @@ func (s *session) atCurrent(try func(*attempt) error) error {
 	return err
 }
 
-// sendWithLogin sends a login and reads in one write, and waits for the response to the login. After an error, the link must be closed.
+// sendWithLogin sends a login, if there is one, and any reads in one write, and waits for the response to the login. After an error, the link must be closed.
 func (l *link) sendWithLogin(as login, segments [][]byte) error {
 	l.owesLogin = false
 	_, err := l.to.logIn(l.wait.ctx, loginAhead{l.conn, l, segments}, as)

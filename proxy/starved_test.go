@@ -61,6 +61,22 @@ func TestProxyThatIsBehindWithItsInputBlamesNoController(t *testing.T) {
 	}
 }
 
+func TestProxyThatIsBehindWithItsInputAwaitsALogin(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		s, starved := &stage{t: t, a: startFake(t, 1), b: startFake(t, 2)}, &starvedNet{Network: simnet.Loopback(t)}
+		s.start(func(o *Options) { o.Net, o.Access.User, o.Access.Password = starved, "app", "secret" }, s.b.addr(), s.a.addr())
+		s.announce(protocol.OnceAll)
+		starved.delay.Store(int64(time.Second))
+		time.Sleep(protocol.AnnounceEvery) // the read that was waiting has no delay
+		s.connect().ask(set("k"), "STORED\r\n")
+		starved.delay.Store(0)
+		time.Sleep(time.Second)
+		if s.b.timesReceived("set k 0 0 1") > 0 || s.proxy.counts.repeated.Load() > 0 {
+			t.Errorf("the set has left its controller: %v", s.logs.All())
+		}
+	})
+}
+
 func TestStopwatchLeavesOutAStall(t *testing.T) {
 	began := time.Now()
 	watch := stopwatch{last: began}

@@ -226,6 +226,11 @@ func (r *Round[C]) goOn(e *Event[C]) Action {
 		r.turn = AfterStuck
 	}
 	advanced := results.served && (r.settled > results.sentFrom || r.kind == Reads) // and not only in other shards
+	// A controller counts as slow after SlowRead, in which the proxy's own stalls are left out. So only these can have used up the time.
+	wasStalled := errors.Is(results.broken, ErrSlow) && r.now.Sub(r.began) > Patience
+	if wasStalled {
+		r.began = r.now.Add(-SlowRead)
+	}
 	if advanced {
 		r.began, r.tried = r.now, nil
 	}

@@ -192,6 +192,16 @@ func TestWhenAnAttemptStopsWaiting(t *testing.T) {
 	}
 }
 
+func TestStallOfTheProxyLeavesTimeForAnotherController(t *testing.T) {
+	r := New(newCluster(protocol.OnceAll), Writes, commandsOf(Writes, 1), epoch)
+	r.Step(event{Kind: Began}, epoch)
+	first, late := r.Attempt().At, epoch.Add(2*overtime)
+	r.Step(event{Kind: Unreachable, Err: ErrSlow}, late)
+	if action := r.Step(event{Kind: Released}, late); action.Do != Connect || r.Attempt().At == first || r.Attempt().isOver(time.Second, late.Add(time.Second)) {
+		t.Errorf("the action is %+v, with the attempt %+v", action, r.Attempt())
+	}
+}
+
 // Whatever the controllers and the links do, each command is settled once, in its order and in time, and no write is executed twice.
 func TestRandomRounds(t *testing.T) {
 	responses := []event{answer, {Kind: LongAnswer}, {Kind: Part}, lost, {Kind: Lost, Err: ErrSilent}, {Kind: Lost, Err: ErrStuck}, {Kind: Lost, Err: ErrSlow}, diskFull,
