@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -174,11 +175,17 @@ func TestSimPastOfItsPeersDelaysNoLeaderWhoseWritesFail(t *testing.T) {
 	})
 }
 
-// While an item can expire, the leader writes its log although no client writes.
+// While items expire, the leader writes its log although no client writes.
 func TestSimLeaderWhoseReadsFailYieldsToAPeerThatWasSlow(t *testing.T) {
 	everyLevel(t, orderedLevels[:1], shape{controllers: 3, durable: true}, func(w *world) {
 		leader := w.mostNeeded()
 		w.do(leader, history.Op{Kind: history.Set, Key: "k", Value: "v", TTL: 3600})
+		for i := range 3 { // three expire in each second
+			for ttl := 1; ttl <= 30; ttl++ {
+				w.must(w.pipeline(leader).ask(fmt.Sprintf("set brief%d-%d 0 %[2]d 1\r\nv\r\n", i, ttl), "STORED\r\n"))
+			}
+			time.Sleep(300 * time.Millisecond)
+		}
 		for _, m := range w.machines {
 			m.disk.delay.Store(int64(300 * time.Millisecond))
 		}
