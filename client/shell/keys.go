@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/url"
 	"strings"
 
 	"github.com/attunekv/attune/client"
@@ -29,23 +28,21 @@ func (sh *shell) keys(in input) error {
 // are quoted. If the server is busy, the error wraps crawler.ErrBusy.
 func (sh *shell) printKeys(prefix string) error {
 	var refused error
-	err := sh.lines("lru_crawler metadump hash", nil, func(line string) bool {
-		first, _, _ := strings.Cut(line, " ")
-		escaped, isItem := strings.CutPrefix(first, "key=")
-		key, err := url.PathUnescape(escaped)
-		switch {
-		case line == "OK": // some servers begin with it
-			return true
-		case line == "END":
-		case !isItem || err != nil:
-			refused = cmp.Or(crawler.Busy(line), fmt.Errorf("the server does not list its keys: %q", line))
+	show := func(it crawler.Item) {
+		switch key := string(it.Key); {
 		case !strings.HasPrefix(key, prefix):
-		case printable([]byte(key)) && !strings.ContainsAny(key, " \t\r\n"):
+		case printable(it.Key) && !strings.ContainsAny(key, " \t\r\n"):
 			fmt.Fprintln(sh.out, key)
 		default:
 			fmt.Fprintf(sh.out, "%q\n", key)
 		}
-		return isItem
+	}
+	err := sh.lines(crawler.Command, nil, func(line string) (more bool) {
+		more, refused = crawler.Parse([]byte(line), show)
+		if errors.Is(refused, crawler.ErrNoListing) {
+			refused = fmt.Errorf("%w: %q", refused, line)
+		}
+		return more
 	})
 	if line, ok := client.ErrorLine(err); ok {
 		return cmp.Or(crawler.Busy(line), err)

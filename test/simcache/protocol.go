@@ -222,6 +222,7 @@ func (c *session) administerLocked(line string) string {
 		return "OK"
 	case "lru_crawler metadump hash":
 		total.Listings++
+		c.out.WriteString("OK\r\n")
 		for it := range described.all {
 			fmt.Fprintf(&c.out, "key=%s exp=%d size=%d\n", url.QueryEscape(it.key), cmp.Or(it.expires, -1), it.size())
 		}

@@ -1,4 +1,4 @@
-// Package crawler waits for a memcached server that is too busy to list its keys.
+// Package crawler parses the listing of a memcached server's keys, and waits for a server that is too busy to list them.
 //
 // memcached lists keys (lru_crawler metadump) with its crawler, which does one job at a time. It also uses the
 // crawler to look for expired items, right after its start and then at intervals. So a healthy server may refuse any

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"maps"
 	"net"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/servers/clienthash"
+	"github.com/attunekv/attune/internal/servers/crawler"
 	"github.com/attunekv/attune/internal/servers/stat"
 )
 
@@ -59,41 +59,41 @@ func (f *Fleet) CheckHash(ctx context.Context) (check HashCheck, err error) {
 		return check, ErrNothingToCheck
 	}
 	for _, s := range f.Servers {
-		end := check.Listed + checkedKeys
-		count := func(entry string) bool {
-			escaped, _, _ := strings.Cut(entry, " ")
-			key, err := url.PathUnescape(escaped)
-			check.Listed++
-			switch {
-			case err != nil:
-			case f.Has(s, []byte(key)):
-				sample.Add([]byte(key))
-			default:
-				check.Misplaced++
-			}
-			return check.Listed < end
-		}
-		err := s.inspect(ctx, func(c *conn) error { return c.listKeys(count) })
+		keys, err := s.someKeys(ctx, checkedKeys)
 		if err != nil {
 			return check, err
+		}
+		for _, key := range keys {
+			check.Listed++
+			if f.Has(s, key) {
+				sample.Add(key)
+			} else {
+				check.Misplaced++
+			}
 		}
 	}
 	check.LacksServer = sample.LacksServer()
 	return check, nil
 }
 
-// listKeys passes the server's description of each item to each, until that returns false. A server lists its keys for one
-// client at a time, and all controllers ask at the same moment.
-func (c *conn) listKeys(each func(entry string) bool) error {
-	for began := time.Now(); ; time.Sleep(probeEvery) {
-		err := c.ask("lru_crawler metadump hash", "key=", func(line string) bool { return each(strings.TrimPrefix(line, "key=")) })
-		if !errors.Is(err, errBusy) || time.Since(began) > inspectTimeout {
-			return err
+// someKeys lists up to limit keys of s. A server lists its keys for one client at a time, and all controllers ask at the same
+// moment.
+func (s *Server) someKeys(ctx context.Context, limit int) (keys [][]byte, err error) {
+	add := func(line string) (more bool, err error) {
+		more, err = crawler.Parse([]byte(line), func(it crawler.Item) { keys = append(keys, it.Key) })
+		if errors.Is(err, crawler.ErrNoListing) {
+			err = fmt.Errorf("%w: %.80q", err, line)
 		}
+		return more && len(keys) < limit, err
 	}
+	err = s.inspect(ctx, func(c *conn) error {
+		return crawler.Retry(ctx, func() error {
+			keys = nil
+			return c.ask(crawler.Command, add)
+		})
+	})
+	return keys, err
 }
-
-var errBusy = errors.New("its LRU crawler is busy")
 
 // inspect calls fn with a connection of its own.
 func (s *Server) inspect(ctx context.Context, fn func(*conn) error) error {
@@ -109,32 +109,37 @@ func (s *Server) inspect(ctx context.Context, fn func(*conn) error) error {
 	return nil
 }
 
-// ask sends a command whose response is END after lines with some prefix. It passes these lines to each, until
-// that returns false.
-func (c *conn) ask(command, prefix string, each func(line string) bool) error {
+// ask sends a command, and passes the lines of its response to each, until that returns false or an error.
+func (c *conn) ask(command string, each func(line string) (more bool, err error)) error {
 	if err := c.SetDeadline(time.Now().Add(inspectTimeout)); err != nil {
 		return err
 	}
 	if _, err := io.WriteString(c, command+"\r\n"); err != nil {
 		return err
 	}
-	for {
-		raw, err := c.in.ReadSlice('\n')
+	for more := true; more; {
+		line, err := c.in.ReadSlice('\n')
+		if err == nil {
+			more, err = each(strings.TrimRight(string(line), "\r\n"))
+		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", command, err)
 		}
-		line := strings.TrimRight(string(raw), "\r\n")
-		switch {
-		case line == "END":
-			return nil
-		case strings.HasPrefix(line, "BUSY"):
-			return errBusy
-		case !strings.HasPrefix(line, prefix):
-			return fmt.Errorf("%s: unexpected response %.80q", command, line)
-		case !each(line):
-			return nil
-		}
 	}
+	return nil
+}
+
+// askStats sends a form of the command stats, and passes each statistic to each.
+func (c *conn) askStats(command string, each func(name, value string)) error {
+	return c.ask(command, func(line string) (more bool, err error) {
+		name, value, isStat := stat.Parse(line)
+		if isStat {
+			each(name, value)
+		} else if line != "END" {
+			err = fmt.Errorf("unexpected response %.80q", line)
+		}
+		return isStat, err
+	})
 }
 
 // Connections describes the connections of one process to a server.
@@ -239,11 +244,10 @@ const totalConnections = "total_connections"
 
 // stat returns a number of the command stats, or 0 if the server has no such statistic.
 func (c *conn) stat(name string) (value int64, err error) {
-	err = c.ask("stats", "STAT ", func(line string) bool {
-		if listed, number, _ := stat.Parse(line); listed == name {
+	err = c.askStats("stats", func(listed, number string) {
+		if listed == name {
 			value, _ = strconv.ParseInt(number, 10, 64)
 		}
-		return true
 	})
 	return value, err
 }
@@ -252,8 +256,7 @@ func (c *conn) stat(name string) (value int64, err error) {
 // listen_addr, which follows their addr.
 func (c *conn) clients() (addrs []string, err error) {
 	var addr string
-	err = c.ask("stats conns", "STAT ", func(line string) bool {
-		name, value, _ := stat.Parse(line)
+	err = c.askStats("stats conns", func(name, value string) {
 		switch _, field, _ := strings.Cut(name, ":"); {
 		case field == "addr":
 			addr = value
@@ -261,7 +264,6 @@ func (c *conn) clients() (addrs []string, err error) {
 			_, withoutNetwork, _ := strings.Cut(addr, ":")
 			addrs = append(addrs, withoutNetwork)
 		}
-		return true
 	})
 	return addrs, err
 }

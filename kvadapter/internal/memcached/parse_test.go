@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net/url"
 	"strings"
 	"testing"
 
@@ -66,32 +65,6 @@ func TestMemcachedListOfEqualSums(t *testing.T) {
 	if seen != 10 || parts > 64 {
 		t.Errorf("%d listed in %d parts, want 10", seen, parts)
 	}
-}
-
-// FuzzMemcachedListLine checks that a line is read as the key that it quotes, or not.
-func FuzzMemcachedListLine(f *testing.F) {
-	f.Add([]byte("key=a%20b exp=-1 la=1700000000 cas=1 fetch=no cls=1 size=63"))
-	f.Add([]byte("key=%FF00 size=1 flags=7"))
-	f.Add([]byte("key=%"))
-	f.Add([]byte("key= size=1"))
-	f.Add([]byte("END"))
-	f.Fuzz(func(t *testing.T, line []byte) {
-		before := bytes.Clone(line)
-		name, _, ok := parseListLine(line)
-		if !bytes.Equal(line, before) {
-			t.Fatal("the line has changed")
-		}
-		if !ok {
-			return
-		}
-		if len(name) == 0 || len(name) > 250 {
-			t.Fatalf("a key of %d bytes", len(name))
-		}
-		quoted, _, _ := strings.Cut(strings.TrimPrefix(string(line), "key="), " ")
-		if want, err := url.PathUnescape(quoted); err != nil || want != string(name) {
-			t.Fatalf("%q is read as %q, want %q, %v", quoted, name, want, err)
-		}
-	})
 }
 
 // FuzzMemcachedOutcomes checks that each command gets the outcome of its own line, for any response.

@@ -226,10 +226,7 @@ func (m *Store) Restarts() (n int64) {
 	return n
 }
 
-var (
-	memcachedEnd = []byte("END")
-	memcachedOK  = []byte("OK")
-)
+var memcachedEnd = []byte("END")
 
 // list reads the server's keys into l. It tries again while the server is busy.
 func (s *memcachedServer) list(ctx context.Context, l *memcachedList) error {
@@ -238,7 +235,7 @@ func (s *memcachedServer) list(ctx context.Context, l *memcachedList) error {
 	}
 	err := crawler.Retry(ctx, func() error {
 		l.begin()
-		return s.ask(ctx, "lru_crawler metadump hash", memcachedListTimeout, func(line []byte) (bool, error) {
+		return s.ask(ctx, crawler.Command, memcachedListTimeout, func(line []byte) (bool, error) {
 			return s.addListLine(line, l)
 		})
 	})
@@ -250,24 +247,14 @@ func (s *memcachedServer) list(ctx context.Context, l *memcachedList) error {
 
 // addListLine adds one line of a listing to l, and reports whether more lines follow.
 func (s *memcachedServer) addListLine(line []byte, l *memcachedList) (more bool, err error) {
-	switch {
-	case bytes.HasPrefix(line, []byte("key=")):
-		name, size, ok := parseListLine(line)
-		if !ok {
-			return false, s.badResponse(line)
+	more, err = crawler.Parse(line, func(it crawler.Item) {
+		hashed := it.Key[0] == memcachedHashed && verbatim(it.Key[1:])
+		if verbatim(it.Key) || hashed || l.foreign {
+			l.add(it.Key, it.Size)
 		}
-		hashed := name[0] == memcachedHashed && verbatim(name[1:])
-		if verbatim(name) || hashed || l.foreign {
-			l.add(name, size)
-		}
-		return true, nil
-	case bytes.Equal(line, memcachedEnd):
-		return false, nil
-	case bytes.Equal(line, memcachedOK): // some versions send it first
-		return true, nil
-	}
-	if err := crawler.Busy(string(line)); err != nil {
-		return false, err
+	})
+	if !errors.Is(err, crawler.ErrNoListing) {
+		return more, err
 	}
 	switch {
 	case string(line) == notInBinary:
@@ -281,46 +268,6 @@ func (s *memcachedServer) addListLine(line []byte, l *memcachedList) (more bool,
 		return false, s.Unavailable(fmt.Sprintf("it cannot list its keys: %q; it rejects lru_crawler metadump: %s", line, causes))
 	}
 	return false, s.badResponse(line)
-}
-
-// parseListLine returns the key and the item's total size in bytes from a line such as
-//
-//	key=a%20key exp=-1 la=1700000000 cas=1 fetch=no cls=1 size=63
-//
-// The other fields differ between memcached versions.
-func parseListLine(line []byte) (name []byte, size uint32, ok bool) {
-	first, fields, _ := bytes.Cut(line, []byte{' '})
-	quoted, ok := bytes.CutPrefix(first, []byte("key="))
-	if !ok {
-		return nil, 0, false
-	}
-	name = make([]byte, 0, len(quoted))
-	for i := 0; i < len(quoted); i++ {
-		b := quoted[i]
-		if b == '%' {
-			if i+2 >= len(quoted) {
-				return nil, 0, false
-			}
-			n, err := strconv.ParseUint(string(quoted[i+1:i+3]), 16, 8)
-			if err != nil {
-				return nil, 0, false
-			}
-			b, i = byte(n), i+2
-		} else if b <= ' ' || b >= 0x7f {
-			return nil, 0, false
-		}
-		name = append(name, b)
-	}
-	if len(name) == 0 || len(name) > 250 {
-		return nil, 0, false
-	}
-	for field := range bytes.SplitSeq(fields, []byte{' '}) {
-		if digits, ok := bytes.CutPrefix(field, []byte("size=")); ok {
-			n, err := strconv.ParseUint(string(digits), 10, 32)
-			return name, uint32(n), err == nil
-		}
-	}
-	return nil, 0, false
 }
 
 // ask sends a command that gomemcache does not have, on a connection of its own, and passes each
