@@ -106,8 +106,7 @@ func TestRefusedTakeoverIsNoFailedCommand(t *testing.T) {
 	})
 }
 
-// The import of 0.9.0 reads warm_from, does not take over, and counts each hit as a copied item.
-func TestEarlierImportFindsNoServersBeforeTheTakeover(t *testing.T) {
+func TestSettingsHaveWarmFromOnlyAfterTheTakeover(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t)
 	cfg.WarmFrom = "memcached://" + attunetest.StartMemcached(t).Addr + patient

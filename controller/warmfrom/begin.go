@@ -82,7 +82,7 @@ func (o *Fleet) countHidden(ctx context.Context) {
 	}
 }
 
-// hasTakenOver reports whether an internal item shows that the first phase has ended. A move that 0.9.0 has begun has none.
+// hasTakenOver reports whether an internal item shows that the first phase has ended.
 func (o *Fleet) hasTakenOver(ctx context.Context) bool {
 	if b, _ := o.readBinding(ctx); b.own {
 		return true
@@ -90,7 +90,7 @@ func (o *Fleet) hasTakenOver(ctx context.Context) bool {
 	return slices.ContainsFunc(o.fleet.Servers, o.retired) || o.earlierReleaseFetches(ctx)
 }
 
-// earlierReleaseFetches reports whether a controller of 0.9.0 has announced that it fetches items from one of the servers.
+// earlierReleaseFetches reports whether the stored move has no first phase: the item of [unboundKey] names one of the servers.
 func (o *Fleet) earlierReleaseFetches(ctx context.Context) bool {
 	unbound, _ := o.read(ctx, unboundKey)
 	announced := serversIn(string(unbound.Value))

@@ -60,9 +60,9 @@ func Request(pid int) error {
 	return fmt.Errorf("the proxy has not told the outcome of the reload within %v: see its log", outcomeWait)
 }
 
-// Report tells a waiting [Request], if there is one, why the reload of the proxy with a process id has failed. nil means success.
-func Report(pid int, failure error) {
-	path := outcomeSocket(pid)
+// Report tells a waiting [Request], if there is one, why the reload of this process has failed. nil means success.
+func Report(failure error) {
+	path := outcomeSocket(os.Getpid())
 	var file syscall.Stat_t
 	if syscall.Lstat(path, &file) != nil || int(file.Uid) != os.Geteuid() { // other users may share the directory
 		return

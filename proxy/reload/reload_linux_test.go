@@ -32,7 +32,7 @@ func (p fakeProxy) Pause(insist bool, handOver func(State) error) error {
 // newReloader returns a Reloader whose program passes a trial, and would end the test with an error after an exec.
 func newReloader(t *testing.T, paused func(insist bool) error) *Reloader {
 	program, config := filepath.Join(t.TempDir(), "attune"), filepath.Join(t.TempDir(), "proxy.ini")
-	script := "#!/bin/sh\n[ \"$2\" = --" + TrialFlag + " ] && printf '" + trialPassed + "'\n"
+	script := "#!/bin/sh\n[ \"$2\" = --" + TrialFlag + " ] && printf '" + trialPassed + "{}'\n"
 	if err := errors.Join(os.WriteFile(program, []byte(script), 0o755), os.WriteFile(config, nil, 0o644)); err != nil {
 		t.Fatal(err)
 	}
