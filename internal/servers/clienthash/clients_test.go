@@ -101,6 +101,20 @@ func TestBulkLikeLibmemcached(t *testing.T) {
 	}
 }
 
+func TestBulkLikePHPMemcache(t *testing.T) {
+	need(t, "php-cli and php-memcache", "php", "-r", "new Memcache();")
+	socketEntry := func(i int) string { return fmt.Sprintf("/run/cache%d.sock", i) }
+	all := slices.Concat(lists(plainEntry), lists(weightedEntry), lists(socketEntry)[:5])
+	for hash, settings := range map[string][]string{
+		"php_memcache":              nil,
+		"php_memcache_fnv":          {"-dmemcache.hash_function=fnv"},
+		"php_memcache_standard":     {"-dmemcache.hash_strategy=standard"},
+		"php_memcache_standard_fnv": {"-dmemcache.hash_strategy=standard", "-dmemcache.hash_function=fnv"},
+	} {
+		compare(t, hash, all, pickedBy(t, all, slices.Concat([]string{"php"}, settings, []string{"testdata/pick_memcache.php"})...))
+	}
+}
+
 func TestBulkLikeDalli(t *testing.T) {
 	need(t, "ruby and ruby-dalli", "ruby", "-e", "require 'dalli'")
 	// Dalli takes long to build a ring, so plain and weighted lists take turns.

@@ -85,6 +85,9 @@ func New(servers []Server, hash, prefix, tag string) (*Hashing, error) {
 	if err != nil {
 		return nil, err
 	}
+	if a.mostWeight != 0 && totalWeight(servers) > a.mostWeight {
+		return nil, fmt.Errorf("hash=%s: want weights that add up to at most %d", hash, a.mostWeight)
+	}
 	for _, s := range servers {
 		if err := a.check(s); err != nil {
 			return nil, fmt.Errorf("hash=%s: server %s: %w", hash, s, err)

@@ -35,6 +35,8 @@ type algorithm struct {
 	// function is the name of its default hash function; empty if the function cannot be chosen.
 	function string
 	weights  bool // servers may have weights
+	// mostWeight, unless 0, limits the sum of the weights, as the ring grows with it.
+	mostWeight int
 	// byPosition is set if the order of the list decides, and not the names of the servers.
 	byPosition bool
 	build      func(servers []Server, hash function) picker
@@ -53,6 +55,10 @@ var algorithms = []algorithm{
 	{name: "twemproxy_modula", function: "fnv1a_64", weights: true, build: sortedModulo},
 	{name: "jump", build: sortedJump},
 	{name: "mediawiki", weights: true, byPosition: true, build: func(s []Server, _ function) picker { return modulo(s, mediaWikiHash) }},
+	{name: "php_memcache", weights: true, mostWeight: phpMostWeight, build: phpConsistent(crc32.ChecksumIEEE)},
+	{name: "php_memcache_fnv", weights: true, mostWeight: phpMostWeight, build: phpConsistent(functions["fnv1a_32"])},
+	{name: "php_memcache_standard", weights: true, byPosition: true, build: phpStandard(crc32.ChecksumIEEE)},
+	{name: "php_memcache_standard_fnv", weights: true, byPosition: true, build: phpStandard(functions["fnv1a_32"])},
 }
 
 func algorithmNames() string {
@@ -262,6 +268,40 @@ func dalli(servers []Server, _ function) picker {
 		}
 	}
 	return circle(points, func(key []byte) uint32 { return ^crc32.ChecksumIEEE(key) })
+}
+
+// phpMostWeight keeps the ring of [phpConsistent] below two million points.
+const phpMostWeight = 10_000
+
+// phpConsistent is the strategy consistent of PHP's extension memcache. That divides its ring into 1,024 buckets, and picks a
+// bucket by the hash of a key. So a key has no rank.
+func phpConsistent(hash function) func([]Server, function) picker {
+	const buckets = 1024
+	return func(servers []Server, _ function) picker {
+		var points []point
+		for i, s := range servers {
+			for n := range 160 * s.Weight {
+				points = append(points, point{hash(fmt.Appendf(nil, "%s-%d", s.phpLabel(), n)), i})
+			}
+		}
+		bucketOf := func(key []byte) uint32 { return hash(key) % buckets * (math.MaxUint32 / buckets) }
+		return picker{pick: circle(points, bucketOf).pick}
+	}
+}
+
+// phpLabel is like label, for PHP's extension memcache. That hashes the host as it is written, and the port 0 for a socket.
+func (s Server) phpLabel() string {
+	if s.Name == "" && strings.HasPrefix(s.Addr, "/") {
+		return "unix://" + s.Addr + ":0"
+	}
+	return cmp.Or(s.Name, s.Addr)
+}
+
+// phpStandard is the strategy standard of PHP's extension memcache.
+func phpStandard(hash function) func([]Server, function) picker {
+	return func(servers []Server, _ function) picker {
+		return modulo(servers, func(key []byte) uint32 { return max(hash(key)>>16&0x7fff, 1) })
+	}
 }
 
 // rendezvous is the HashClient of pymemcache, for keys of type str: the server with the highest score has the key.
