@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/mux"
+	"github.com/attunekv/attune/internal/transport/pauses"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )
@@ -73,14 +74,14 @@ func (s *session) open(a attempt) (*link, error) {
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
-	watch := stopwatch{last: time.Now()}
+	watch := pauses.StartStopwatch(time.Now())
 	var check func()
 	check = func() {
 		now := time.Now()
-		if a.StopsGreeting(watch.waited(now), now) != nil {
+		if a.StopsGreeting(watch.Waited(now), now) != nil {
 			cancel()
 		} else if ctx.Err() == nil {
-			time.AfterFunc(watch.interval(), check)
+			time.AfterFunc(watch.Interval(), check)
 		}
 	}
 	defer time.AfterFunc(checkEvery, check).Stop()

@@ -65,35 +65,3 @@ func (all *stalls) earliest(seems time.Time) time.Time {
 	}
 	return seems
 }
-
-const (
-	// lateCheck is the delay from which a check counts as late.
-	lateCheck = 20 * time.Millisecond
-	// maxDoublings is how often the time between two checks is doubled at most.
-	maxDoublings = 5
-)
-
-// stopwatch measures a wait for a controller. It leaves out the time by which the waiting goroutine is late, in which the proxy
-// may not even have sent its request. It also spaces out late checks: those of thousands of sessions would take all the CPU of
-// a proxy that has little, and leave none for their commands.
-type stopwatch struct {
-	last      time.Time // the beginning of the wait, or the last call of waited
-	passed    time.Duration
-	doublings int
-}
-
-// interval returns the time from one call of waited to the next.
-func (w *stopwatch) interval() time.Duration { return checkEvery << w.doublings }
-
-// waited returns the time so far.
-func (w *stopwatch) waited(now time.Time) time.Duration {
-	gap, punctual := now.Sub(w.last), w.interval()+lateCheck
-	w.passed += min(gap, punctual)
-	w.last = now
-	if gap > punctual {
-		w.doublings = min(w.doublings+1, maxDoublings)
-	} else {
-		w.doublings = max(w.doublings-1, 0)
-	}
-	return w.passed
-}

@@ -76,32 +76,3 @@ func TestProxyThatIsBehindWithItsInputAwaitsALogin(t *testing.T) {
 		}
 	})
 }
-
-func TestStopwatchLeavesOutAStall(t *testing.T) {
-	began := time.Now()
-	watch := stopwatch{last: began}
-	if waited := watch.waited(began.Add(checkEvery)); waited != checkEvery {
-		t.Errorf("a punctual check counts as %v", waited)
-	}
-	if waited := watch.waited(began.Add(time.Minute)); waited != 2*checkEvery+lateCheck {
-		t.Errorf("after a stall, the wait counts as %v", waited)
-	}
-}
-
-// Otherwise the checks of thousands of sessions would leave no CPU for their commands.
-func TestLateChecksBecomeRareUntilTheyArePunctualAgain(t *testing.T) {
-	began := time.Now()
-	watch, checks := stopwatch{last: began}, 0
-	for ; watch.last.Sub(began) < 10*time.Second; checks++ {
-		watch.waited(watch.last.Add(watch.interval() + checkEvery))
-	}
-	if checks > 12 {
-		t.Errorf("a session that is always late checks %d times in 10 s", checks)
-	}
-	for range maxDoublings {
-		watch.waited(watch.last.Add(watch.interval()))
-	}
-	if watch.interval() != checkEvery {
-		t.Errorf("a punctual session checks every %v", watch.interval())
-	}
-}

@@ -7,13 +7,14 @@ import (
 	"os"
 	"time"
 
+	"github.com/attunekv/attune/internal/transport/pauses"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )
 
 const (
 	// checkEvery is how often a session that waits for a controller considers giving it up.
-	checkEvery = 50 * time.Millisecond
+	checkEvery = pauses.CheckEvery
 	// stuckAfter is the number of retransmissions after which a link counts as stuck. They take at least 0.6 s.
 	stuckAfter = 2
 )
@@ -65,10 +66,10 @@ func (l *link) next(relay protocol.Relay) (part, error) {
 // Read reads the link for as long as the attempt waits.
 func (l *link) Read(b []byte) (int, error) {
 	now := time.Now()
-	watch := stopwatch{last: now}
+	watch := pauses.StartStopwatch(now)
 	for {
-		if left := l.deadline.Sub(now); left < checkEvery/2 || left > watch.interval() { // it is too costly to set for each read
-			l.deadline = now.Add(watch.interval())
+		if left := l.deadline.Sub(now); left < checkEvery/2 || left > watch.Interval() { // it is too costly to set for each read
+			l.deadline = now.Add(watch.Interval())
 			l.conn.SetReadDeadline(l.deadline)
 		}
 		n, err := l.conn.Read(b)
@@ -76,7 +77,7 @@ func (l *link) Read(b []byte) (int, error) {
 			return n, err
 		}
 		now = time.Now()
-		waited := watch.waited(now)
+		waited := watch.Waited(now)
 		err = l.stopsWaiting(waited, now)
 		if err != nil && !l.awaitsProxy(waited) {
 			return 0, err

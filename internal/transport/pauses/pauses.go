@@ -1,4 +1,5 @@
 // Package pauses judges how long a peer may be silent before it is given up, from how long live peers have been silent.
+// Its [Stopwatch] measures such a silence without the pauses of this process.
 package pauses
 
 import (
