@@ -96,7 +96,7 @@ func TestRefusedTakeoverIsNoFailedCommand(t *testing.T) {
 		m.Kill()
 		c := dial(t, n)
 		c.send("delete attune:take-over\r\n")
-		if got := c.line(); !strings.HasPrefix(got, "SERVER_ERROR not executed: cannot tell whether") {
+		if got := c.line(); !strings.HasPrefix(got, "SERVER_ERROR not executed: no import is possible") {
 			t.Fatalf("the takeover from a dead server gets %q", got)
 		}
 		c.ask("get k\r\n", "END\r\n")
@@ -117,5 +117,26 @@ func TestSettingsHaveWarmFromOnlyAfterTheTakeover(t *testing.T) {
 	takeOver(t, n)
 	if got := dial(t, n).stats("settings")["warm_from"]; got != cfg.WarmFrom {
 		t.Errorf("after the takeover, warm_from is %q", got)
+	}
+}
+
+func TestPassedReadsLeaveTheRightToRenew(t *testing.T) {
+	t.Parallel()
+	for _, hash := range []string{"modula", "any"} {
+		a, b, cfg := attunetest.StartMemcached(t), attunetest.StartMemcached(t), testConfig(t)
+		cfg.WarmFrom = "memcached://" + a.Addr + "," + b.Addr + patient + "&hash=" + hash
+		c := dial(t, start(t, cfg))
+		for read, response := range map[string]string{
+			"get k\r\n":       "VALUE k 7 1\r\nv\r\nEND\r\n",
+			"gat 100 k\r\n":   "VALUE k 7 1\r\nv\r\nEND\r\n",
+			"touch k 100\r\n": "TOUCHED\r\n",
+		} {
+			c.ask("set k 7 0 1\r\nv\r\nmd k I\r\n", "STORED\r\nHD\r\n")
+			c.ask(read, response)
+			c.send("mg k s\r\n")
+			if got := c.line(); !strings.Contains(got, "W") {
+				t.Errorf("hash=%s: after %q, mg gets %q", hash, read, got)
+			}
+		}
 	}
 }

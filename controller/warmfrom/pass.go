@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/access/namespace"
@@ -128,8 +129,8 @@ func (o *Fleet) Lacks(peer cluster.Move, port namespace.Prefix) bool {
 	return covers(namespace.Prefix(peer.Namespace), port) && !o.PassesPort(port) && !hasTakenOver
 }
 
-// Pass has the old servers execute ops in the background, in any order, and calls done. The caller sets Key and Op of each
-// request. If passed is false, the cluster has taken over meanwhile, and nothing was executed.
+// Pass has the old servers execute ops in the background, in any order, and calls done. The caller sets Key, Op and
+// Dialect of each request. If passed is false, the cluster has taken over meanwhile, and nothing was executed.
 func (o *Fleet) Pass(requests []oldfleet.Request, done func(passed bool)) {
 	o.background(func() { done(o.pass(requests)) })
 }
@@ -147,19 +148,21 @@ func (o *Fleet) pass(requests []oldfleet.Request) bool {
 	return true
 }
 
+var plainGet = &attune.Op{Verb: attune.Get, Mode: attune.WantValue}
+
 // serverFor returns the server for a passed command. If the clients' hash leaves a choice, it is the first server that has
 // the key, and a write removes the key from the others.
 func (o *Fleet) serverFor(r *oldfleet.Request) *oldfleet.Server {
 	var looks []oldfleet.Request
-	o.fleet.Pick(r.Key, func(s *oldfleet.Server) {
-		looks = append(looks, oldfleet.Request{Server: s, Verb: oldfleet.Look, Key: r.Key})
+	o.fleet.Pick(r.Key, func(s *oldfleet.Server) { // a Look would take the right to renew an invalidated item
+		looks = append(looks, oldfleet.Request{Server: s, Verb: oldfleet.Pass, Key: r.Key, Op: plainGet, Dialect: oldfleet.Text})
 	})
 	if len(looks) == 1 {
 		return looks[0].Server
 	}
 	oldfleet.Do(looks)
 	forNewKey := looks[crc32.ChecksumIEEE(r.Key)%uint32(len(looks))].Server
-	holders := slices.DeleteFunc(looks, func(l oldfleet.Request) bool { return !l.Found })
+	holders := slices.DeleteFunc(looks, func(l oldfleet.Request) bool { return l.Result(0).Status != attune.Hit })
 	if len(holders) == 0 {
 		return forNewKey
 	}

@@ -105,7 +105,7 @@ func anyTakesOver(all []progress) bool {
 }
 
 // TakeOver ends the first phase in the whole cluster, in the background, and calls done. After an error commands are still
-// passed. force skips the checks of the old servers.
+// passed. force skips the checks of the old servers, except that some import must be possible.
 func (o *Fleet) TakeOver(force bool, done func(error)) {
 	o.background(func() {
 		err := o.prepareTakeover(force)
@@ -127,10 +127,12 @@ func (o *Fleet) prepareTakeover(force bool) error {
 	if err != nil {
 		return fmt.Errorf("all controllers must run, with the same warm-from: %w", err)
 	}
-	if !force {
-		if err := o.checkBeforeTakeover(); err != nil {
-			return err
-		}
+	err = o.fleet.ProveImport(o.ctx, force)
+	if !force { // the operator must see all that force would skip
+		err = errors.Join(err, o.checkBeforeTakeover())
+	}
+	if err != nil {
+		return err
 	}
 	_, err = o.tell(o.ctx, empty, removeTimeout)
 	return err

@@ -435,3 +435,33 @@ func TestSimDebtsArePaidAtTheOldServer(t *testing.T) {
 		m.want(proxy.Addr, "get unreachable\r\n", "END")
 	})
 }
+
+func TestSimNoTakeoverFromAServerThatIsTooOld(t *testing.T) {
+	simulate(t, shape{level: linearizable, controllers: 3}, func(w *world) {
+		m := move{world: w, old: w.newServer(simcache.Options{Release: "1.5.22"}), port: clientPort}
+		m.old.Set("k", "v")
+		m.spec = "memcached://" + m.old.String()
+		m.begin()
+		w.requireWarned("it is memcached 1.5.22", "n1", "n2", "n3")
+		m.want(m.at(1), takeOverCommand, "it is memcached 1.5.22")
+		m.want(m.at(1), "delete attune:take-over:force\r\n", "it is memcached 1.5.22")
+		w.requireWarned("commands are passed", "n1", "n2", "n3")
+	})
+}
+
+func TestSimMoveFromEveryRelease(t *testing.T) {
+	for _, release := range simcache.Releases {
+		t.Run(release, func(t *testing.T) {
+			simulate(t, shape{level: linearizable, controllers: 3}, func(w *world) {
+				m := move{world: w, old: w.newServer(simcache.Options{Release: release}), port: clientPort}
+				m.old.Set("before", "kept")
+				m.spec = "memcached://" + m.old.String()
+				m.begin()
+				m.want(m.at(1), "set passed 0 0 9\r\nflush_all\r\n", "STORED")
+				m.takeOver(m.n(1), m.port)
+				m.want(m.at(2), "get before\r\n", "kept")
+				m.want(m.at(3), "get passed\r\n", "flush_all")
+			})
+		})
+	}
+}

@@ -23,7 +23,7 @@ type item struct {
 	flags    uint32
 	cas      int64
 	expires  int64 // in unix seconds; 0: never
-	accessed int64 // when it was stored, or read by mg, in unix seconds
+	accessed int64 // when it was stored, or read, in unix seconds
 	place    *list.Element
 }
 

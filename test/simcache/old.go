@@ -30,7 +30,7 @@ func (c *session) asOldServerLocked(command, key string, words []string, value [
 		return c.metaGet(it, flags)
 	case it == nil && (command != "ms" || compares):
 		return "NF"
-	case compares && it.cas != number(compare):
+	case compares && (it.cas == 0 || fmt.Sprint(it.cas) != compare):
 		return "EX"
 	case command == "md":
 		c.remove(key)

@@ -80,17 +80,17 @@ func (c *session) awaitBatch() bool {
 func (c *session) read() (words []string, value []byte, err error) {
 	line, err := c.in.ReadString('\n')
 	words = strings.Split(strings.TrimRight(line, "\r\n"), " ")
-	sizeAt := 0
-	switch words[0] {
-	case "set", "add", "cas":
-		sizeAt = 4
-	case "ms":
-		sizeAt = 2
+	digits := ""
+	switch {
+	case slices.Contains([]string{"set", "add", "cas"}, words[0]) && len(words) > 4:
+		digits = words[4]
+	case words[0] == "ms" && len(words) > 2:
+		digits = c.server.options.sizeOfSet(words[2])
 	}
-	if err != nil || sizeAt == 0 || len(words) <= sizeAt {
+	if err != nil || digits == "" {
 		return words, nil, err
 	}
-	size := number(words[sizeAt])
+	size := number(digits)
 	value = make([]byte, size+2)
 	_, err = io.ReadFull(c.in, value)
 	return words, value[:size], err
@@ -112,6 +112,15 @@ func (c *session) executeLocked(command string, args []string, value []byte) str
 		return "SERVER_ERROR Connection refused"
 	case c.server.readOnly && value != nil:
 		return "SERVER_ERROR read only"
+	case command != "" && command == c.server.options.Rejects:
+		return "ERROR"
+	case slices.Contains([]string{"mg", "ms", "md", "ma"}, command) && len(args) > 0:
+		return c.server.options.respell(c.metaLocked(command, args, value))
+	case command == "gats" && len(args) == 2:
+		if it := c.find(args[1]); it != nil {
+			it.expires = expiry(number(args[0]))
+		}
+		return c.getLocked(args[1:], true)
 	case command == "get", command == "gets":
 		return c.getLocked(args, command == "gets")
 	case command == "add" && value != nil && c.use(args[0]) != nil:
@@ -120,10 +129,6 @@ func (c *session) executeLocked(command string, args []string, value []byte) str
 		return "NOT_FOUND"
 	case command == "cas" && c.find(args[0]).cas != number(args[4]):
 		return "EXISTS"
-	case command == "md" && len(args) == 2:
-		return c.deleteUnchangedLocked(args[0], number(strings.TrimPrefix(args[1], "C")))
-	case command == "ms" && value != nil:
-		return c.asOldServerLocked(command, args[0], args[2:], value)
 	case value != nil:
 		return c.setLocked(&item{key: args[0], value: value, flags: uint32(number(args[1])), expires: expiry(number(args[2]))})
 	case command == "delete" && len(args) == 1:
@@ -140,21 +145,33 @@ func (c *session) executeLocked(command string, args []string, value []byte) str
 		}
 		it.expires = expiry(number(args[1]))
 		return "TOUCHED"
-	case command == "mg" && len(args) > 0 && slices.Equal(args[1:], []string{"f", "s", "u"}):
-		c.server.total.Probes++
-		it := c.find(args[0])
-		if it == nil {
-			return "EN"
-		}
-		return fmt.Sprintf("HD f%d s%d", it.flags, len(it.value))
-	case slices.Contains([]string{"mg", "md", "ma"}, command) && len(args) > 0:
-		return c.asOldServerLocked(command, args[0], args[1:], nil)
 	case command == "slabs" && c.server.options.NoModern:
 		return "CLIENT_ERROR slab reassignment disabled"
 	case command == "slabs" && len(args) == 3 && args[0] == "reassign" && args[2] == "0":
 		return c.releasePage(number(args[1]))
 	}
 	return c.administerLocked(strings.Join(append([]string{command}, args...), " "))
+}
+
+// metaLocked is executeLocked for the meta commands with a key.
+func (c *session) metaLocked(command string, args []string, value []byte) string {
+	if rejection := c.server.options.rejection(command, args, value); rejection != "" {
+		return rejection
+	}
+	switch {
+	case command == "md" && len(args) == 2 && strings.HasPrefix(args[1], "C"):
+		return c.deleteUnchangedLocked(args[0], c.server.options.casOfDelete(args[1][1:]))
+	case command == "ms":
+		return c.asOldServerLocked(command, args[0], args[2:], value)
+	case command == "mg" && slices.Equal(args[1:], []string{"f", "s", "u"}):
+		c.server.total.Probes++
+		it := c.find(args[0])
+		if it == nil {
+			return "EN"
+		}
+		return fmt.Sprintf("HD f%d s%d", it.flags, len(it.value))
+	}
+	return c.asOldServerLocked(command, args[0], args[1:], nil)
 }
 
 func (c *session) getLocked(keys []string, withCAS bool) string {
@@ -164,6 +181,7 @@ func (c *session) getLocked(keys []string, withCAS bool) string {
 		if it == nil {
 			continue
 		}
+		it.accessed = time.Now().Unix()
 		c.server.total.ValueBytes += int64(len(it.value))
 		fmt.Fprintf(&c.out, "VALUE %s %d %d", key, it.flags, len(it.value))
 		if withCAS {
@@ -174,12 +192,12 @@ func (c *session) getLocked(keys []string, withCAS bool) string {
 	return "END"
 }
 
-func (c *session) deleteUnchangedLocked(key string, cas int64) string {
+func (c *session) deleteUnchangedLocked(key, cas string) string {
 	c.server.total.Deletes++
 	switch it := c.find(key); {
 	case it == nil:
 		return "NF"
-	case it.cas != cas:
+	case fmt.Sprint(it.cas) != cas:
 		return "EX"
 	}
 	c.remove(key)
@@ -189,6 +207,9 @@ func (c *session) deleteUnchangedLocked(key string, cas int64) string {
 func (c *session) setLocked(it *item) string {
 	c.server.total.Sets++
 	it.cas, it.accessed = c.server.total.Sets, time.Now().Unix()
+	if c.server.options.NoCAS {
+		it.cas = 0
+	}
 	if it.size() > c.server.options.MaxItem {
 		c.remove(it.key)
 		return "SERVER_ERROR object too large for cache"
@@ -213,7 +234,7 @@ func (c *session) administerLocked(line string) string {
 	case "stats conns":
 		c.describeClients(stat)
 	case "version":
-		return "VERSION 1.6.45"
+		return "VERSION " + cmp.Or(o.Release, latest)
 	case "flush_all":
 		c.flushLocked()
 		return "OK"
@@ -221,8 +242,13 @@ func (c *session) administerLocked(line string) string {
 		c.crawl()
 		return "OK"
 	case "lru_crawler metadump hash":
+		if o.before(9) {
+			return "BADCLASS invalid class id"
+		}
 		total.Listings++
-		c.out.WriteString("OK\r\n")
+		if !o.before(43) {
+			c.out.WriteString("OK\r\n")
+		}
 		for it := range described.all {
 			fmt.Fprintf(&c.out, "key=%s exp=%d size=%d\n", url.QueryEscape(it.key), cmp.Or(it.expires, -1), it.size())
 		}

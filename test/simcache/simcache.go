@@ -23,6 +23,12 @@ type Options struct {
 	Memory int64
 	// MaxItem is -I, in bytes; 0 is 1 MiB.
 	MaxItem int
+	// Release is the release of memcached whose meta commands and listings the server imitates; "" is the latest.
+	Release string
+	// NoCAS is -C: all items have the cas 0.
+	NoCAS bool
+	// Rejects, unless it is empty, is a command that the server does not know.
+	Rejects string
 	// Proxy makes the server close the connection at stats, mg, lru_crawler and flush_all, as twemproxy does.
 	Proxy bool
 	// BuiltInProxy puts the server behind memcached's own proxy, which answers stats and lru_crawler for an empty cache

@@ -40,7 +40,11 @@ func TestConformance(t *testing.T) {
 
 // A proxy does not know md.
 func TestConditionalDeleteBehindAProxy(t *testing.T) {
-	_, b := open(t, simcache.Options{Proxy: true})
+	deleteOnACondition(t, simcache.Options{Proxy: true})
+}
+
+func deleteOnACondition(t *testing.T, o simcache.Options) {
+	_, b := open(t, o)
 	defer b.Close()
 	w := kvadapter.Write{Key: storetest.Key("k"), Record: kvadapter.Record{Stamp: kvadapter.Stamp{Version: 1}}, UpTo: 1}
 	for _, want := range []error{nil, kvadapter.ErrNotFound} {
@@ -87,5 +91,11 @@ func TestFaults(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestEveryReleaseDeletesOnACondition(t *testing.T) {
+	for _, release := range simcache.Releases {
+		t.Run(release, func(t *testing.T) { deleteOnACondition(t, simcache.Options{Release: release}) })
 	}
 }

@@ -192,12 +192,13 @@ func spellings(ctx context.Context, addrs []string) []string {
 
 // Request is an operation on one key, with its result.
 type Request struct {
-	Server *Server
-	Verb   Verb
-	Key    []byte
-	Item   Item       // the result of a Get, or the item to Set
-	Op     *attune.Op // the command to Pass, for Key
-	Reply  Reply      // the response to it
+	Server  *Server
+	Verb    Verb
+	Key     []byte
+	Item    Item       // the result of a Get, or the item to Set
+	Op      *attune.Op // the command to Pass, for Key
+	Dialect Dialect    // of that command
+	Reply   Reply      // the response to it
 
 	// Found reports whether the item existed or, for a Set, was stored.
 	Found bool
@@ -205,6 +206,7 @@ type Request struct {
 	// sent.
 	Err error
 
+	sent   bool // false if the release of the server cannot execute it
 	queued time.Time
 	done   *sync.WaitGroup
 }
@@ -229,10 +231,6 @@ func Do(requests []Request) {
 	var done sync.WaitGroup
 	for i := range requests {
 		r := &requests[i]
-		if r.Verb == Pass && !canBeNamed(r.Key) {
-			r.Err = errLongKey
-			continue
-		}
 		done.Add(1)
 		r.done = &done
 		r.Server.add(r)

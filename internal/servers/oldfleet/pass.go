@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"strconv"
 
 	"github.com/attunekv/attune"
@@ -22,7 +23,10 @@ type Reply struct {
 // maxKey is the length of the longest key in a command, in bytes. After a longer one, memcached would take a value for commands.
 const maxKey = 250
 
-var errLongKey = errors.New("a key with blanks or control characters may have at most 186 bytes")
+var (
+	errLongKey    = fmt.Errorf("%w: a key with blanks or line ends may have at most 186 bytes", ErrRefused)
+	errBlankInKey = fmt.Errorf("%w: a key with blanks or line ends needs memcached %v", ErrRefused, firstWithBase64)
+)
 
 // canBeNamed reports whether a meta command can name a key.
 func canBeNamed(key []byte) bool {
@@ -37,8 +41,26 @@ func (r *Request) changes() bool {
 	return r.Verb == Pass && (r.Op.Verb != attune.Get || r.Op.Mode&(attune.Vivify|attune.Recache) != 0)
 }
 
+// appendPass appends the command of a [Pass].
+func (r *Request) appendPass(dst []byte, v release) []byte {
+	op := r.Op
+	removesByCAS := op.Verb == attune.Delete && op.Mode&(attune.IfCAS|attune.Invalidate|attune.Clear) == attune.IfCAS && op.Compare != 0
+	switch {
+	case r.isClassic():
+		return r.appendClassic(dst)
+	case removesByCAS && v < firstWithDeleteByCAS: // an item that has expired takes its place, with the same responses
+		op = &attune.Op{Verb: attune.Set, Mode: attune.IfCAS, Compare: op.Compare, Exptime: -1}
+	}
+	return appendOp(dst, r.Key, op, v)
+}
+
+// onlyLooks reports whether op is a delete with a cas that no item has. Proxies begin the payment of a debt with it.
+func onlyLooks(op *attune.Op) bool {
+	return op.Verb == attune.Delete && op.Mode.Has(attune.IfCAS) && (op.Compare == 0 || op.Compare == math.MaxUint64)
+}
+
 // appendOp appends the meta command that does what op does. The flag t comes first, so it tells the former expiry.
-func appendOp(dst, key []byte, op *attune.Op) []byte {
+func appendOp(dst, key []byte, op *attune.Op, v release) []byte {
 	name, mode := "ms ", op.Mode
 	switch op.Verb {
 	case attune.Get:
@@ -70,7 +92,7 @@ func appendOp(dst, key []byte, op *attune.Op) []byte {
 		add(mode.Has(attune.Recache), " R%d", op.RecacheTTL)
 	case "ms ":
 		modes := [...]byte{attune.Set: 'S', attune.Add: 'E', attune.Replace: 'R', attune.Append: 'A', attune.Prepend: 'P'}
-		add(true, " %d c s F%d T%d M%c", len(op.Value), op.Flags, op.Exptime, modes[op.Verb])
+		add(true, "%s%d c s F%d T%d M%c", v.sizePrefix(), len(op.Value), op.Flags, op.Exptime, modes[op.Verb])
 	case "md ":
 		add(mode.Has(attune.Clear), " x F%d", op.Flags)
 	case "ma ":
@@ -134,10 +156,9 @@ func (r *Request) Result(now int64) (res attune.Result) {
 	switch {
 	case r.Err != nil && op.Verb == attune.Get:
 		return attune.Result{Status: attune.Miss}
-	case errors.Is(r.Err, ErrDown) && op.Verb == attune.Delete && op.Mode.Has(attune.IfCAS) && op.Compare == 0:
-		// No item has this cas, so the command only looks. A proxy would otherwise refuse the key until the server returns.
+	case errors.Is(r.Err, ErrDown) && onlyLooks(op): // a proxy would otherwise refuse the key until the server returns
 		return attune.Result{Status: attune.NotFound}
-	case errors.Is(r.Err, ErrDown), errors.Is(r.Err, errLongKey):
+	case errors.Is(r.Err, ErrDown), errors.Is(r.Err, ErrRefused), errors.Is(r.Err, ErrTooOld):
 		return attune.Result{Status: attune.Failed, Err: fmt.Errorf("not executed: old server %s: %w", r.Server.Addr, r.Err)}
 	case r.Err != nil:
 		return attune.Result{Status: attune.Failed, Err: fmt.Errorf("backend: old server %w", r.Err)}

@@ -38,7 +38,11 @@ func TestPassedWriteIsNotSentAgain(t *testing.T) {
 					increments.Add(1)
 					break
 				}
-				_, _ = c.Write([]byte("EN\r\n"))
+				response := "EN\r\n"
+				if lines.Text() == "version" {
+					response = "VERSION 1.6.47\r\n"
+				}
+				_, _ = c.Write([]byte(response))
 			}
 			c.Close()
 		}
@@ -58,6 +62,12 @@ func TestKeyThatIsTooLongInBase64IsNotSent(t *testing.T) {
 		r := s.pass(bytes.Repeat([]byte(" "), size), attune.Op{Verb: attune.Set, Value: []byte("v")})
 		if !errors.Is(r.Err, want) || (r.Result(0).Status == attune.Stored) != (want == nil) {
 			t.Errorf("%d bytes: %+v", size, r)
+		}
+		if r := s.do(Set, string(r.Key), Item{Value: []byte("v")}); !errors.Is(r.Err, want) {
+			t.Errorf("export of %d bytes: %+v", size, r)
+		}
+		if r := s.do(Delete, string(r.Key), Item{}); r.Err != nil { // an error would make the cluster give the server up
+			t.Errorf("removal of %d bytes: %+v", size, r)
 		}
 	}
 }
@@ -79,7 +89,7 @@ func (scripted) Write(b []byte) (int, error) { return len(b), nil }
 func (scripted) SetDeadline(time.Time) error { return nil }
 
 func FuzzResponses(f *testing.F) {
-	for _, seed := range []string{"VA 1 t-1 f3 c9 s1 h1 l5 W X Z\r\n7\r\n", "HD t5\r\n", "VA\r\n", "CLIENT_ERROR non-numeric\r\n", "STAT 1:addr tcp:a:1\r\nSTAT 1:listen_addr tcp:b:1\r\nEND\r\n"} {
+	for _, seed := range []string{"VA 1 t-1 f3 c9 s1 h1 l5 W X Z\r\n7\r\n", "HD t5\r\n", "VA\r\n", "VALUE k 3 1 9\r\n7\r\nEND\r\n", "VERSION 1.6.9\r\n", "CLIENT_ERROR non-numeric\r\n", "STAT 1:addr tcp:a:1\r\nSTAT 1:listen_addr tcp:b:1\r\nEND\r\n"} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, response []byte) {
@@ -87,10 +97,17 @@ func FuzzResponses(f *testing.F) {
 		if addrs, _ := receive().clients(); len(addrs) > bytes.Count(response, []byte("listen_addr")) {
 			t.Fatalf("the clients are %q", addrs)
 		}
-		for _, verb := range []attune.Verb{attune.Get, attune.Set, attune.Incr} {
-			r := Request{Verb: Pass, Op: &attune.Op{Verb: verb}}
+		if c := receive(); (c.learnRelease(0) == nil) == (c.release == unknownRelease) {
+			t.Fatalf("the release is %v", c.release)
+		}
+		for _, r := range []Request{
+			{Verb: Pass, Op: &attune.Op{Verb: attune.Get}},
+			{Verb: Pass, Op: &attune.Op{Verb: attune.Get}, Dialect: Text},
+			{Verb: Pass, Op: &attune.Op{Verb: attune.Set}},
+			{Verb: Pass, Op: &attune.Op{Verb: attune.Incr}},
+		} {
 			if _, err := r.read(receive().in); err != nil {
-				return
+				continue
 			}
 			if res := r.Result(0); !bytes.Contains(response, res.Item.Value) || (res.Status == attune.Failed) != (res.Err != nil) {
 				t.Fatalf("the result is %+v", res)

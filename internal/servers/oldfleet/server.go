@@ -331,6 +331,7 @@ type conn struct {
 	out      []byte
 	server   *Server
 	lastUsed time.Time // when it became idle
+	release  release   // of the server, once a request was made
 }
 
 // Close may be called more than once. The caller must not hold the mutex of the server.
@@ -355,12 +356,18 @@ func (c *conn) ping(timeout time.Duration) error {
 
 // exchange sends requests and reads the responses. done is the number of completed requests.
 func (c *conn) exchange(batch []*Request, timeout time.Duration) (done int, err error) {
+	if err := c.learnRelease(timeout); err != nil {
+		return 0, err
+	}
 	if err := c.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return 0, err
 	}
 	c.out = c.out[:0]
 	for _, r := range batch {
-		c.out = r.append(c.out)
+		r.sent, r.Err = c.release.admit(r)
+		if r.sent {
+			c.out = r.append(c.out, c.release)
+		}
 	}
 	for rest := c.out; len(rest) > 0; { // large values take time
 		n, err := c.Write(rest[:min(len(rest), bytesPerTimeout)])
@@ -377,6 +384,9 @@ func (c *conn) exchange(batch []*Request, timeout time.Duration) (done int, err 
 	}
 	moved := 0
 	for i, r := range batch {
+		if !r.sent {
+			continue
+		}
 		n, err := r.read(c.in)
 		if err != nil {
 			return i, err
@@ -393,12 +403,12 @@ func (c *conn) exchange(batch []*Request, timeout time.Duration) (done int, err 
 }
 
 // append appends r in wire format. Keys that the text protocol does not support are sent in base64.
-func (r *Request) append(dst []byte) []byte {
+func (r *Request) append(dst []byte, v release) []byte {
 	if r.Verb == Flush {
 		return append(dst, "flush_all\r\n"...)
 	}
 	if r.Verb == Pass {
-		return appendOp(dst, r.Key, r.Op)
+		return r.appendPass(dst, v)
 	}
 	dst = append(dst, [...]string{Get: "mg ", Look: "mg ", Delete: "md ", Set: "ms "}[r.Verb]...)
 	encoded := needsBase64(r.Key)
@@ -408,7 +418,7 @@ func (r *Request) append(dst []byte) []byte {
 		dst = append(dst, r.Key...)
 	}
 	if r.Verb == Set {
-		dst = strconv.AppendInt(append(dst, ' '), int64(len(r.Item.Value)), 10)
+		dst = strconv.AppendInt(append(dst, v.sizePrefix()...), int64(len(r.Item.Value)), 10)
 		dst = strconv.AppendUint(append(dst, " F"...), uint64(r.Item.Flags), 10)
 		dst = strconv.AppendInt(append(dst, " T"...), r.Item.TTL, 10)
 	}
@@ -418,15 +428,16 @@ func (r *Request) append(dst []byte) []byte {
 	switch r.Verb {
 	case Get:
 		dst = append(dst, " v f t"...)
+	case Look:
+		dst = append(dst, " t"...) // memcached before 1.6.18 rejects an mg without a flag
 	case Set:
 		dst = append(append(dst, "\r\n"...), r.Item.Value...)
 	}
 	return append(dst, "\r\n"...)
 }
 
-func needsBase64(key []byte) bool {
-	return bytes.ContainsFunc(key, func(c rune) bool { return c <= ' ' || c == 0x7f })
-}
+// needsBase64 reports whether a key has a byte that would end it in a command.
+func needsBase64(key []byte) bool { return bytes.ContainsAny(key, " \r\n\x00") }
 
 // read reads the response to r, and returns its size. After an error the rest of the connection
 // cannot be parsed.
@@ -436,6 +447,9 @@ func (r *Request) read(in *bufio.Reader) (size int, err error) {
 		return 0, err
 	}
 	line = bytes.Clone(bytes.TrimRight(line, "\r\n")) // the next read overwrites the buffer
+	if r.Verb == Pass && r.isClassic() {
+		return r.Reply.readClassic(in, line)
+	}
 	if r.Verb == Pass {
 		return r.Reply.read(in, line)
 	}

@@ -17,6 +17,8 @@ import (
 type condition struct {
 	absent bool
 	cas    uint64 // 0 also if the server runs with -C, and so cannot check it
+	// classic makes a deletion do without md, which before memcached 1.6.13 finds every item changed.
+	classic bool
 }
 
 // conditions has the condition of each write of a batch, or is nil if no write has one.
@@ -47,7 +49,7 @@ func (s *memcachedServer) writeSparingNewer(ctx context.Context, names []string,
 		}
 		idx = idx[len(batch):]
 		for try := 0; try < conditionalTries && len(batch) > 0; try++ {
-			batch = s.tryWrites(ctx, names, batch, writes, errs)
+			batch = s.tryWrites(ctx, names, batch, writes, errs, try > 0)
 		}
 		for _, i := range batch {
 			errs[i] = s.Unavailable(errChanged.Error())
@@ -56,7 +58,8 @@ func (s *memcachedServer) writeSparingNewer(ctx context.Context, names []string,
 }
 
 // tryWrites sets errs[i] for each i of batch, and returns those whose items have changed between read and write.
-func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch []int, writes []base.Write, errs []error) (changed []int) {
+// again is set if that has happened before.
+func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch []int, writes []base.Write, errs []error, again bool) (changed []int) {
 	conditional, only := slices.Clone(writes), make(conditions, len(writes))
 	var due []int
 	err := s.callLarge(ctx, sideFile, func(c *ownConn) error {
@@ -80,7 +83,7 @@ func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch [
 			case w.Kind == base.Renew && !isRecord:
 				errs[i] = base.ErrNotFound
 			default:
-				only[i] = condition{absent: item == nil, cas: cas}
+				only[i] = condition{absent: item == nil, cas: cas, classic: again && cas != 0}
 				conditional[i] = onCondition(*w, only[i], rec)
 				due = append(due, i)
 			}
@@ -121,11 +124,11 @@ func (s *memcachedServer) lacksMeta() bool {
 
 // appendConditionalDelete appends the deletion of the item that has a cas. Without the meta commands, the item is
 // replaced by one that has expired.
-func (s *memcachedServer) appendConditionalDelete(dst []byte, name string, cas uint64) ([]byte, memcachedCommand) {
-	if s.lacksMeta() {
+func (s *memcachedServer) appendConditionalDelete(dst []byte, name string, only condition) ([]byte, memcachedCommand) {
+	if only.classic || s.lacksMeta() {
 		const longAgo = 30*24*60*60 + 1 // the earliest absolute time; some proxies reject a negative one
-		return appendSet(dst, name, longAgo, new(base.Write), condition{cas: cas}), memcachedSet
+		return appendSet(dst, name, longAgo, new(base.Write), only), memcachedSet
 	}
 	dst = append(append(append(dst, "md "...), name...), " C"...)
-	return append(strconv.AppendUint(dst, cas, 10), lineEnd...), memcachedDelete
+	return append(strconv.AppendUint(dst, only.cas, 10), lineEnd...), memcachedDelete
 }

@@ -147,7 +147,7 @@ func (s *memcachedServer) command(name string, w *base.Write, only condition) *m
 	switch {
 	case w.Kind.Deletes() && only.cas != 0:
 		s.Deletes.Add(1)
-		c.request, c.command = s.appendConditionalDelete(request, name, only.cas)
+		c.request, c.command = s.appendConditionalDelete(request, name, only)
 	case w.Kind.Deletes():
 		s.Deletes.Add(1)
 		c.request, c.command = appendDelete(request, name), memcachedDelete

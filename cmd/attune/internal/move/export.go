@@ -239,6 +239,8 @@ func (e *exporter) send(ctx context.Context, batch []oldfleet.Request) error {
 		var failed error
 		for i := range batch {
 			switch r := &batch[i]; {
+			case errors.Is(r.Err, oldfleet.ErrTooOld):
+				return fmt.Errorf("%s: %w", r.Server.Addr, r.Err)
 			case errors.Is(r.Err, oldfleet.ErrRefused):
 				e.refused++
 				if e.refused <= maxListed {
