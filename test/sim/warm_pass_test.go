@@ -414,26 +414,43 @@ func TestSimMoveBehindProxiesExecutesNoWriteTwice(t *testing.T) {
 	})
 }
 
-func TestSimDebtsArePaidAtTheOldServer(t *testing.T) {
-	moving(t, moveLevels[:1], func(m move) {
-		m.begin()
-		proxy := m.startProxiesTo(m.port, client.Access{})[0]
-		m.old.Set("outdated", "old")
-		time.Sleep(5 * time.Second)
-		mend := m.cutOffProxies()
-		time.Sleep(3 * time.Second)
-		m.failAll(m.pipelineTo(proxy), "delete %s\r\n", []string{"outdated", "rewritten"})
-		m.old.Set("rewritten", "new")
-		mend()
-		time.Sleep(10 * time.Second)
-		m.want(m.old.String(), "get outdated\r\n", "END")
-		m.want(proxy.Addr, "get rewritten\r\n", "new")
+func TestSimDebtsArePaidAtTheOldServer(t *testing.T) { moving(t, moveLevels[:1], move.payDebts) }
 
-		m.old.Kill()
-		m.failAll(m.pipelineTo(proxy), "delete %s\r\n", []string{"unreachable"})
-		time.Sleep(5 * time.Second)
-		m.want(proxy.Addr, "get unreachable\r\n", "END")
-	})
+func TestSimDebtsArePaidAtEveryKindOfOldServer(t *testing.T) {
+	for name, o := range map[string]simcache.Options{
+		"without cas":        {NoCAS: true},
+		"1.6.9":              {Release: "1.6.9"},
+		"1.6.12":             {Release: "1.6.12"},
+		"1.6.12 without cas": {Release: "1.6.12", NoCAS: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, shape{level: linearizable, controllers: 3}, func(w *world) {
+				old := w.newServer(o)
+				move{world: w, old: old, spec: "memcached://" + old.String(), port: clientPort}.payDebts()
+			})
+		})
+	}
+}
+
+// payDebts checks that a payment removes an old value, leaves a newer one, and ends while the old server is down.
+func (m move) payDebts() {
+	m.begin()
+	proxy := m.startProxiesTo(m.port, client.Access{})[0]
+	m.old.Set("outdated", "old")
+	time.Sleep(5 * time.Second)
+	mend := m.cutOffProxies()
+	time.Sleep(3 * time.Second)
+	m.failAll(m.pipelineTo(proxy), "delete %s\r\n", []string{"outdated", "rewritten"})
+	m.old.Set("rewritten", "new")
+	mend()
+	time.Sleep(10 * time.Second)
+	m.want(m.old.String(), "get outdated\r\n", "END")
+	m.want(proxy.Addr, "get rewritten\r\n", "new")
+
+	m.old.Kill()
+	m.failAll(m.pipelineTo(proxy), "delete %s\r\n", []string{"unreachable"})
+	time.Sleep(5 * time.Second)
+	m.want(proxy.Addr, "get unreachable\r\n", "END")
 }
 
 func TestSimNoTakeoverFromAServerThatIsTooOld(t *testing.T) {
