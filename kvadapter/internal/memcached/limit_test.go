@@ -3,6 +3,7 @@ package memcached_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -32,7 +33,7 @@ func TestMemcachedSizeLimit(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		args []string
-	}{{"default", nil}, {"small", []string{"-I", "128k", "-o", "slab_chunk_max=65536"}}, {"large", []string{"-I", "4m"}}, {"without cas", []string{"-C"}}} {
+	}{{"default", nil}, {"small", []string{"-I", "128k", "-o", chunkOption(t, 64)}}, {"large", []string{"-I", "4m"}}, {"without cas", []string{"-C"}}} {
 		t.Run(test.name, func(t *testing.T) {
 			addr := attunetest.StartMemcached(t, test.args...).Addr
 			b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
@@ -98,4 +99,19 @@ func TestMemcachedWithUnknownLimit(t *testing.T) {
 	attunetest.Eventually(t, "it has answered", func() bool {
 		return errors.Is(b.(kvadapter.Expirer).Takes(kvtest.Key("k"), 1<<20), kvadapter.ErrTooLarge)
 	})
+}
+
+// chunkOption returns the option for the size of the largest chunk, which memcached takes in bytes before 1.6.24.
+func chunkOption(t *testing.T, kib int) string {
+	t.Helper()
+	c := attunetest.StartMemcached(t).Dial()
+	fmt.Fprint(c, "version\r\n")
+	var minor, patch int
+	if _, err := fmt.Fscanf(c, "VERSION 1.%d.%d", &minor, &patch); err != nil {
+		t.Fatal(err)
+	}
+	if minor < 6 || (minor == 6 && patch < 24) {
+		return fmt.Sprint("slab_chunk_max=", kib<<10)
+	}
+	return fmt.Sprint("slab_chunk_max=", kib)
 }

@@ -14,7 +14,7 @@ import (
 func TestFreePagesGoToOtherSizes(t *testing.T) {
 	attunetest.Slow(t)
 	t.Parallel()
-	server := attunetest.StartMemcached(t, "-m", "32", "-o", "slab_automove_window=3600")
+	server := attunetest.StartMemcached(t, "-m", "32", "-o", "slab_automove_window=1800")
 	m := kvtest.OpenManaged(t, "memcached://"+server.Addr)
 	capacity := m.MustMeasure().Capacity
 	old := kvtest.Filler{Managed: m, Record: kvtest.Record(1, strings.Repeat("v", 20_000))}

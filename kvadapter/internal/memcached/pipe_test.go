@@ -31,7 +31,7 @@ func together(ctx context.Context, b kvadapter.Backend, n int, value func(i int)
 
 // TestMemcachedPutsHaveTheirOwnOutcome has some of a batch refused.
 func TestMemcachedPutsHaveTheirOwnOutcome(t *testing.T) {
-	server := attunetest.StartMemcached(t, "-I", "16k", "-o", "slab_chunk_max=8192")
+	server := attunetest.StartMemcached(t, "-I", "16k", "-o", chunkOption(t, 8))
 	b := kvtest.OpenMemcached(t, server.Addr, "?timeout=2m")
 	value := func(i int) string { return strings.Repeat("x", i%3*16_000) }
 	for i, err := range together(t.Context(), b, 200, value) {
