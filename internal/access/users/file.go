@@ -101,6 +101,9 @@ func (u *Users) parse(line string) (user *User, warning string, err error) {
 	} else {
 		var password string
 		password, options = cutOptions(secret)
+		if isMissing(password) {
+			return nil, "", errors.New("the password is empty, as from a variable that is not set: want name:password")
+		}
 		user.sum.Store(u.sum([]byte(password)))
 		if strings.ContainsFunc(password, unicode.IsSpace) {
 			warning = "the password includes blanks, and any comment or misspelt option; if that is meant, hash it with attune passwd"
@@ -171,6 +174,13 @@ func cutOptions(secret string) (password string, options []string) {
 		}
 	}
 	return secret, nil
+}
+
+// isMissing reports whether a line has nothing in the place of its password, but blanks and then perhaps options or a comment.
+func isMissing(password string) bool {
+	rest := splitJoined(words(password))
+	beginsWithBlank := strings.TrimLeftFunc(password, unicode.IsSpace) != password
+	return password == "" || (beginsWithBlank && (len(rest) == 0 || isOption(rest[0])))
 }
 
 func isOption(word string) bool {
