@@ -64,3 +64,34 @@ func TestProxyServesConnectionsThatWaitedAtTheSocketOfSystemd(t *testing.T) {
 		}
 	}
 }
+
+func TestProxyKnowsTheSocketOfSystemdByAnotherSpelling(t *testing.T) {
+	t.Parallel()
+	controllers := "controllers = " + startServe(t).addr
+	p := newProxyProcess(t)
+	if err := os.Symlink(p.dir, p.path("link")); err != nil { // as /var/run is to /run
+		t.Fatal(err)
+	}
+	socket, err := net.Listen("unix", p.path("socket"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.Close()
+	p.configure(controllers, "listen = unix:"+p.path("link/socket"))
+	p.startAs(p.activated(socket))
+	p.reload("ok", 1)
+	c := dial(t, "unix", p.path("socket"))
+	c.send("get k\r\n")
+	c.expect("END\r\n")
+
+	wildcard, err := net.Listen("tcp", ":0") // ListenStream with only a port
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer wildcard.Close()
+	_, port, _ := net.SplitHostPort(wildcard.Addr().String())
+	p.configure(controllers, "listen = localhost:"+port)
+	if out, err := p.activated(wildcard).CombinedOutput(); err == nil || !strings.Contains(string(out), "ListenStream of the socket unit") {
+		t.Errorf("a start with another address than that of the socket: %v: %s", err, out)
+	}
+}

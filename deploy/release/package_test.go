@@ -240,6 +240,13 @@ func install(t *testing.T, deb, files string) {
 	want("echo max-conns = many >>/etc/attune/proxy.ini; systemctl reload attune-proxy 2>/dev/null || echo failed; sed -i '$d' /etc/attune/proxy.ini", "failed")
 	want("systemctl kill -s KILL attune-proxy; attune get greeting -s 127.0.0.1:11211", "hello")
 	want("systemctl stop attune-proxy 2>/dev/null; attune get greeting -s 127.0.0.1:11211", "hello")
+	want("ls /var/lib/attune-proxy", "lock")
+
+	// A mistake makes systemd give up the proxy, and its socket with it. Both return.
+	run("echo max-conns = many >>/etc/attune/proxy.ini; systemctl restart attune-proxy || :")
+	run("until systemctl -q is-failed attune-proxy.socket || [ $((i+=1)) = 60 ]; do attune get greeting -s 127.0.0.1:11211 2>/dev/null || sleep 1; done")
+	run("sed -i '$d' /etc/attune/proxy.ini; systemctl reset-failed attune-proxy; systemctl restart attune-proxy")
+	want("systemctl is-active attune-proxy.socket; attune get greeting -s 127.0.0.1:11211", "active\nhello")
 
 	// The manual's upgrade keeps changed settings, asks no question, and does not stop the controller.
 	manual, err := os.ReadFile(filepath.Join(root, "docs/guide/upgrade.md"))

@@ -3,6 +3,8 @@ package reload
 import (
 	"errors"
 	"fmt"
+	"os"
+	"syscall"
 
 	"github.com/coreos/go-systemd/v22/activation"
 
@@ -47,5 +49,28 @@ func (l Listener) isFor(text string) bool {
 	}
 	has, wanted := address.Of(l.Address), address.Of(text)
 	bothWildcards := has.IsWildcard() && wanted.IsWildcard()
-	return has == wanted || (bothWildcards && has.Port() == wanted.Port())
+	return has == wanted || (bothWildcards && has.Port() == wanted.Port()) || isSameFile(has, wanted)
+}
+
+// isSameFile reports whether two addresses are paths of one unix socket. For example, systemd replaces /var/run by /run.
+func isSameFile(a, b address.Address) bool {
+	if !a.HasFile() || !b.HasFile() {
+		return false
+	}
+	files := statAll(a.Target(), b.Target())
+	return os.SameFile(files[0], files[1])
+}
+
+// blameSocketUnit returns the error for an address that cannot be opened. It names a socket of systemd that has the same port, as that
+// is in the way, and not another process.
+func (all *Listeners) blameSocketUnit(text string, err error) error {
+	wanted := address.Of(text)
+	for _, l := range all.inherited {
+		has := address.Of(l.Address)
+		hasSamePort := has.IsTCP() && wanted.IsTCP() && has.Port() == wanted.Port()
+		if l.Activated && hasSamePort && errors.Is(err, syscall.EADDRINUSE) {
+			return fmt.Errorf("systemd listens at %s for this proxy, but listen has %s: write the same address into listen and into ListenStream of the socket unit, such as attune-proxy.socket, and restart both", l.Address, text)
+		}
+	}
+	return err
 }

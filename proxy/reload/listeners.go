@@ -21,7 +21,7 @@ func (all *Listeners) Listen(address string, open func() (net.Listener, error)) 
 		l, err = open()
 	}
 	if err != nil {
-		return nil, false, err
+		return nil, false, all.blameSocketUnit(address, err)
 	}
 	all.open = append(all.open, Listener{Address: address, Bound: l.Addr().String(), Activated: activated, socket: l})
 	return l, i >= 0, nil
