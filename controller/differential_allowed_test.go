@@ -109,6 +109,22 @@ var differences = []difference{
 		match: pattern(`(?m)^( |delete .* (0|x|NOREPLY)|.* (NOREPLY|0|x noreply)\r?$|verbosity|gats? +[^ \r\n]* *\r?$|.* noreply\r?$)`),
 	},
 	{
+		name:  "unsigned negative exptime",
+		why:   "the newest memcached takes 4294967295 in a set for a time in 2106; attune, as older ones, for the -1 that clients mean by it",
+		match: pattern(`(?m)^(set|add|replace|cas) +[^ \n]+ +[^ \n]+ +0*4294967[12]\d\d `),
+	},
+	{
+		name:  "exptime after 2106",
+		why:   "memcached keeps 32 bits of the time since its start, so a later time may be any; attune takes the last one of 2106",
+		match: pattern(`(?m)^((set|add|replace|cas) +[^ \n]+ +[^ \n]+ +|touch +[^ \n]+ +|gats? +|m[gsda] .* [TNR])0*(4294967(29[6-9]|[3-9]\d\d)|[1-9]\d{10,18})\b`),
+	},
+	{
+		name:  "32 bits of an exptime",
+		why:   "1.6.18 takes an exptime for a signed number of 32 bits",
+		old:   true,
+		match: pattern(`(?m)^((set|add|replace|cas) +[^ \n]+ +[^ \n]+ +|touch +[^ \n]+ +|gats? +|flush_all +|m[gsda] .* [TNR])(-?(214748364[89]|[3-9]\d{9})|-?\d{11,})\b`),
+	},
+	{
 		name:  "long line across two reads",
 		why:   "both close at 2 KiB of a line whose end is not there yet; where a pipeline ends one read and begins the next differs",
 		match: longLine,

@@ -67,7 +67,7 @@ func isOld(t testing.TB, server endpoint) bool {
 	if n, _ := fmt.Sscanf(release, "%d.%d.%d", &major, &minor, &patch); n != 3 {
 		return false
 	}
-	return major*1_000_000+minor*1000+patch < 1_006_045
+	return major*1_000_000+minor*1000+patch < 1_006_047
 }
 
 // talk sends pieces over a connection of its own, says that no more will come,

@@ -130,7 +130,7 @@ func TestLikeMemcached(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				if broken && isOld(t, startMemcached(t)) {
-					t.Skip("a memcached before 1.6.45 takes broken commands otherwise in too many ways to list")
+					t.Skip("a memcached before 1.6.47 takes broken commands otherwise in too many ways to list")
 				}
 				first := firstSeed(t)
 				n := seeds(t, controller.Seeds(10, 30)) // TestLikeRecordedMemcached has 30 in every run

@@ -3,12 +3,15 @@ package controller
 import (
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/attunekv/attune/protocol"
+	attuneproxy "github.com/attunekv/attune/proxy"
 	"github.com/attunekv/attune/test/attunetest"
 )
 
@@ -161,5 +164,35 @@ func TestWatchCanBeDisabled(t *testing.T) {
 		cfg := testConfig(t)
 		disable(&cfg)
 		dial(t, start(t, cfg)).ask("watch fetchers\r\n", "CLIENT_ERROR watch commands not allowed\r\n")
+	}
+}
+
+// That is what echo watch | nc does.
+func TestWatchOutlastsTheInputOfItsClient(t *testing.T) {
+	t.Parallel()
+	for _, goroutines := range []bool{false, true} {
+		cfg := testConfig(t)
+		cfg.Hooks.Goroutines = goroutines
+		n := start(t, cfg)
+		for _, addr := range []string{n.Addrs()[0], StartProxy(t, attuneproxy.Options{}, n.Addrs()[0])} {
+			watcher := dialAddr(t, addr)
+			watcher.ask("watch mutations\r\n", "OK\r\n")
+			if err := watcher.Conn.(*net.TCPConn).CloseWrite(); err != nil {
+				t.Fatal(err)
+			}
+			if line, err := watcher.r.ReadString('\n'); line != protocol.WatcherInputEnded {
+				t.Fatalf("the watcher gets %q: %v", line, err)
+			}
+			dial(t, n).set("k", []byte("v"))
+			if line := watcher.watched(); !strings.HasPrefix(line, "type=item_store key=k ") {
+				t.Error(line)
+			}
+			closed := dialAddr(t, addr)
+			closed.ask("watch evictions\r\n", "OK\r\n")
+			closed.Close()
+			watcher.Close()
+			dial(t, n).set("k", []byte("v")) // only output reveals that the first has gone
+			attunetest.Eventually(t, "the watchers are gone", func() bool { return !n.keylog.Active() })
+		}
 	}
 }

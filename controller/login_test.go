@@ -85,6 +85,8 @@ func TestTextLogin(t *testing.T) {
 		}
 		c := dial(n)
 		c.ask(login("foo", "bab"), "CLIENT_ERROR authentication failure\r\n")
+		c.end()
+		c = dial(n)
 		c.ask(login("other", "bar")+"get none\r\n", "STORED\r\nEND\r\n")
 		if got := c.stats(""); got["auth_cmds"] != "4" || got["auth_errors"] != "1" {
 			t.Errorf("auth_cmds %s, auth_errors %s; want 4 and 1", got["auth_cmds"], got["auth_errors"])
@@ -97,7 +99,7 @@ func TestTextLogin(t *testing.T) {
 		n := start(t, cfg)
 		for _, lines := range [][]string{
 			{"get foo\r\n", "version\r\n", "stats\r\n", login("foo", "bar"), "get foo\r\n"},
-			{login("foo", "bab"), "get a\r\n"},
+			{"get a\r\n", login("foo", "bab")},
 			{"set foo 0 0 2\r\nhi\r\n", "set foo 0 0 x\r\n", "set foo 0 0\r\n", "set foo 0 0 7 noreply\r\nfoo bar\r\n"},
 			{"set foo 0 0 7\r\nfoo barxx", "set k 0 0 7 9 9\r\nfoo bar\r\n"},
 		} {
@@ -154,7 +156,7 @@ func TestSASL(t *testing.T) {
 			{packet(auth, "plain", "user"+good), answer(auth, 0, "Authenticated"), false},
 			{packet(auth, "PLAIN", "\x00user@cache.example\x00secret"), answer(auth, 0, "Authenticated"), false},
 			{packet(auth, "PLAIN", "other"+good) + packet(auth, "PLAIN", good+"\x00"), failure(auth) + failure(auth), false},
-			{packet(auth, "PLAIN", wrong) + packet(version, "", ""), failure(auth) + is, false},
+			{packet(auth, "PLAIN", wrong), failure(auth), true},
 		} {
 			d := dial(n)
 			d.ask(c.in, c.want)
@@ -282,7 +284,8 @@ func TestLoginsAreIntroduced(t *testing.T) {
 		early.ask(packet(0x21, "PLAIN", "\x00user\x00secret")+noop, answer(0x21, 0, "Authenticated")+answer(0x0a, 0, ""))
 		reader.ask(packet(0x21, "PLAIN", "\x00reader\x00x"), answer(0x21, 0, "Authenticated"))
 		reader.ask(packet(0x04, "a", ""), answer(0x04, 0x20, "Auth failure."))
-		wrong.ask(packet(0x21, "PLAIN", "\x00user\x00wrong")+noop, answer(0x21, 0x20, "Auth failure.")+answer(0x0a, 0, ""))
+		wrong.ask(packet(0x21, "PLAIN", "\x00user\x00wrong")+noop, answer(0x21, 0x20, "Auth failure."))
+		wrong.end()
 		before := n.env.InUse() // open connections notice a change when this is replaced
 		if err := os.WriteFile(cfg.AuthFile, []byte(hashed(t, "user", "secret", "")), 0o644); err != nil {
 			t.Fatal(err)
@@ -305,9 +308,10 @@ func TestFailedLoginDelaysItsClient(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t)
 	cfg.AuthFile = authFile(t, "a:x")
-	c, begin := dial(t, start(t, cfg)), time.Now()
-	c.ask(login("a", "wrong"), "CLIENT_ERROR authentication failure\r\n")
-	c.ask(login("a", "x"), "STORED\r\n")
+	n := start(t, cfg)
+	begin := time.Now()
+	dial(t, n).ask(login("a", "wrong"), "CLIENT_ERROR authentication failure\r\n")
+	dial(t, n).ask(login("a", "x"), "STORED\r\n")
 	if took := time.Since(begin); took < time.Second {
 		t.Errorf("the right password was accepted %v after a wrong one", took)
 	}

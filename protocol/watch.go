@@ -36,3 +36,7 @@ func (r *Request) Streams() (all Streams) {
 	}
 	return all
 }
+
+// WatcherInputEnded is the line that a watcher gets once it has closed its sending side. Its log goes on, as for echo watch | nc.
+// If the client has closed the whole connection, this line makes its machine reset that.
+const WatcherInputEnded = "watcher_conn_read_closed=1\n"

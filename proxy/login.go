@@ -66,11 +66,24 @@ func (s *session) rejectsClient(err error) bool { return isRejection(err) && s.l
 func (s *session) logIn() {
 	s.finishRound()
 	r := &s.request
-	if err := s.adoptLogin(); err == nil || isRejection(err) {
-		s.out.add(r.AppendLogin(nil, err == nil))
-	} else {
+	if r.User == nil { // an unsupported mechanism, after which the client may try another
+		s.out.add(r.AppendLogin(nil, false))
+		return
+	}
+	if !s.answerLogin(s.adoptLogin()) {
 		s.out.add(r.AppendError(nil, failure.ProxyAlone.Error()))
 	}
+}
+
+// answerLogin answers the parsed login if err is nil or a rejection, and reports whether it has. A rejection ends the session, as
+// in memcached.
+func (s *session) answerLogin(err error) bool {
+	if err != nil && !isRejection(err) {
+		return false
+	}
+	s.out.add(s.request.AppendLogin(nil, err == nil))
+	s.ended = s.ended || err != nil
+	return true
 }
 
 // adoptLogin opens a link with the user and the password of the parsed command. If that works, they are the session's login.

@@ -2,10 +2,13 @@ package proxy
 
 import (
 	"bytes"
+	"errors"
 	"io"
+	"os"
 	"time"
 
 	"github.com/attunekv/attune/internal/report/failure"
+	"github.com/attunekv/attune/internal/transport/rawio"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )
@@ -48,20 +51,41 @@ func (s *session) tunnel() {
 		_, _ = io.Copy(l.conn, io.MultiReader(bytes.NewReader(s.in.bytes()), s.client)) // either side may end
 		l.conn.SetReadDeadline(time.Now().Add(lastResponses))
 	}()
-	for buf := make([]byte, ownBuffer/2); !s.out.broken; {
-		n, err := l.conn.Read(buf)
-		s.out.add(buf[:n])
-		s.out.flush()
-		if err != nil {
-			break
-		}
-		select {
-		case <-inputEnded:
-			l.conn.SetReadDeadline(time.Now().Add(lastResponses))
-		default:
-		}
-	}
+	s.passResponses(l, inputEnded)
 	l.socket.Close()
 	s.client.Close()
 	<-inputEnded
+}
+
+// passResponses copies from a tunnel to the client, until either ends. inputEnded is closed at the end of the client's input. Only a
+// watch outlasts that by more than lastResponses, and it does so as at a controller.
+func (s *session) passResponses(l *link, inputEnded <-chan struct{}) {
+	isWatch, wasTold, endsLine := s.request.Kind == protocol.Watch, false, true
+	for buf := make([]byte, ownBuffer/2); !s.out.broken; {
+		n, err := l.conn.Read(buf)
+		s.out.add(buf[:n])
+		if n > 0 {
+			endsLine = buf[n-1] == '\n'
+		}
+		isIdle := errors.Is(err, os.ErrDeadlineExceeded)
+		goesOn := isWatch && s.serving.Err() == nil
+		s.out.flush()
+		if err != nil && !(isIdle && goesOn) {
+			return
+		}
+		select {
+		case <-inputEnded:
+		default:
+			continue
+		}
+		l.conn.SetReadDeadline(time.Now().Add(lastResponses))
+		if goesOn && !wasTold && endsLine {
+			wasTold = true
+			s.out.add([]byte(protocol.WatcherInputEnded))
+			s.out.flush()
+		}
+		if _, err := rawio.Unwrap(s.client).Write(nil); err != nil { // the client's machine has reset the connection
+			return
+		}
+	}
 }
