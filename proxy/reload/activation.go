@@ -48,8 +48,8 @@ func (l Listener) isFor(text string) bool {
 		return l.Address == text
 	}
 	has, wanted := address.Of(l.Address), address.Of(text)
-	bothWildcards := has.IsWildcard() && wanted.IsWildcard()
-	return has == wanted || (bothWildcards && has.Port() == wanted.Port()) || isSameFile(has, wanted)
+	isSameWildcard := has.IsWildcard() && wanted.IsWildcard() && has.Port() == wanted.Port()
+	return has == wanted || isSameWildcard || isSameFile(has, wanted)
 }
 
 // isSameFile reports whether two addresses are paths of one unix socket. For example, systemd replaces /var/run by /run.

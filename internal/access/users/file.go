@@ -180,7 +180,8 @@ func cutOptions(secret string) (password string, options []string) {
 func isMissing(password string) bool {
 	rest := splitJoined(words(password))
 	beginsWithBlank := strings.TrimLeftFunc(password, unicode.IsSpace) != password
-	return password == "" || (beginsWithBlank && (len(rest) == 0 || isOption(rest[0])))
+	hasNoWord := len(rest) == 0 || isOption(rest[0])
+	return password == "" || (beginsWithBlank && hasNoWord)
 }
 
 func isOption(word string) bool {
