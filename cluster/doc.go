@@ -26,6 +26,7 @@
 //	links      queues, dials and writes                 links.go, link.go
 //	paths      silent peers, and detours to them        path.go, tunnel.go, watch.go
 //	roundTrips the distances between all controllers    round_trips.go, ping.go
+//	clocks     how far their wall clocks differ         clocks.go
 //	streams    long responses                           stream.go
 //	discovery  memberlist, and the search for peers     discovery.go, delegate.go, transport.go, keys.go,
 //	                                                    join.go, seed.go, address.go, conflict.go,

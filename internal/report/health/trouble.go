@@ -37,6 +37,7 @@ func Troubles(own *status.Summary) (all []status.Trouble) {
 	add(status.OtherCluster, own.OtherCluster)
 	add(status.SettingsDiffer, own.SettingsDiffer)
 	add(status.DiskSlow, own.DiskSlow)
+	add(status.WrongClock, wrongClock(own.ClockAhead))
 	add(status.WritesRefused, own.WritesRefused)
 	for _, name := range own.FullKeyspaces {
 		add(status.KeyspaceFull, name)

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/attunekv/attune/internal/report/status"
 )
@@ -24,7 +25,22 @@ func (w Warning) String() string {
 	return strings.Join(append([]string{head}, w.Lines...), "\n    ")
 }
 
-var warningKinds = []status.TroubleKind{status.SettingsOutdated, status.CertificateExpires, status.RecentLoss, status.FarLeader}
+var warningKinds = []status.TroubleKind{status.SettingsOutdated, status.CertificateExpires, status.RecentLoss, status.WrongClock, status.FarLeader}
+
+// maxClockDifference is half of the default max-skew. The alert AttuneWrongClock has the same number.
+const maxClockDifference = 2500 * time.Millisecond
+
+// wrongClock returns the warning about a controller's wall clock, or "".
+func wrongClock(ahead time.Duration) string {
+	if ahead.Abs() <= maxClockDifference {
+		return ""
+	}
+	side := "ahead of"
+	if ahead < 0 {
+		side = "behind"
+	}
+	return fmt.Sprintf("its clock is %v %s the median of all controllers, so items may expire at the wrong time: set the clock, as by NTP", ahead.Abs().Round(time.Second), side)
+}
 
 // collectWarnings lists each warning once, with all controllers that have it.
 func (s *judgement) collectWarnings() {

@@ -115,5 +115,6 @@ const (
 	CertificateExpires TroubleKind = "certificate_expires" // this and the following are only warnings
 	SettingsOutdated   TroubleKind = "settings_outdated"
 	RecentLoss         TroubleKind = "recent_loss"
+	WrongClock         TroubleKind = "wrong_clock"
 	FarLeader          TroubleKind = "far_leader"
 )

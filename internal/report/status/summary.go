@@ -21,6 +21,8 @@ type Summary struct {
 	// QuorumRoundTrip is the round trip to enough peers for a majority, which each write takes if this controller leads. It
 	// is 0 if it is not known.
 	QuorumRoundTrip time.Duration `json:"quorum_round_trip,omitempty"`
+	// ClockAhead is how far the wall clock is ahead of the median of all controllers'. It is 0 if that is not known.
+	ClockAhead time.Duration `json:"clock_ahead,omitempty"`
 	// Namespaces lists the addresses that have a namespace.
 	Namespaces []Namespace `json:"namespaces,omitempty"`
 
