@@ -27,7 +27,7 @@ func ttlOf(s string) (int32, error) {
 		seconds += time.Now().Unix()
 	}
 	if seconds > math.MaxInt32 {
-		return 0, usageError(fmt.Sprintf("%s ends after January 2038, which is the limit of the protocol", s))
+		return 0, usageError(fmt.Sprintf("%s ends after January 2038, which is the limit of this command", s))
 	}
 	return int32(seconds), nil
 }

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -319,4 +320,21 @@ func items(addr string) (n int) {
 	_, after, _ := strings.Cut(all.String(), "STAT curr_items ")
 	_, _ = fmt.Sscan(after, &n)
 	return n
+}
+
+func TestRestoreKeepsAnExpiryAfter2038(t *testing.T) {
+	t.Parallel()
+	from, to, saved := startServe(t), startServe(t), filepath.Join(t.TempDir(), "saved")
+	c := dial(t, "tcp", from.addr)
+	c.send("set k 0 4102444800 1\r\nv\r\n")
+	c.expect("STORED\r\n")
+	for _, args := range [][]string{{"save", saved, "--admin", from.admin}, {"restore", saved, "--server", to.addr}} {
+		if out, errs, code := run(t, "", append([]string{"snapshot"}, args...)...); code != 0 {
+			t.Fatalf("%s: exit %d, %s%s", args[0], code, out, errs)
+		}
+	}
+	out, _, _ := run(t, "", "ttl", "k", "--server", to.addr)
+	if left, _ := strconv.ParseInt(strings.TrimSpace(out), 10, 64); time.Now().Unix()+left < 4102444000 {
+		t.Errorf("the restored item has the TTL %q", out)
+	}
 }
