@@ -56,7 +56,8 @@ func (r *Request) appendPass(dst []byte, v release) []byte {
 
 // onlyLooks reports whether op is a delete with a cas that no item has. Proxies begin the payment of a debt with it.
 func onlyLooks(op *attune.Op) bool {
-	return op.Verb == attune.Delete && op.Mode.Has(attune.IfCAS) && (op.Compare == 0 || op.Compare == math.MaxUint64)
+	matchesNone := op.Compare == 0 || op.Compare == math.MaxUint64
+	return op.Verb == attune.Delete && op.Mode.Has(attune.IfCAS) && matchesNone
 }
 
 // appendOp appends the meta command that does what op does. The flag t comes first, so it tells the former expiry.
