@@ -20,7 +20,7 @@ import (
 // hides such items, and after the takeover they would hide newer values of the old servers.
 
 const (
-	// fewItems is how many items of the move a controller may hold, as after a test. With more, clients already rely on them.
+	// fewItems is how many items of the move passing may hide, where it may hide any. With more, clients rely on them.
 	fewItems = 1000
 	// countTimeout bounds the search for them, which a start or a reload waits for.
 	countTimeout = 10 * time.Second
@@ -28,10 +28,9 @@ const (
 	removeTimeout = 10 * time.Minute
 )
 
-var inUse = fmt.Sprintf("the cluster holds more than %d items of the clients of warm-from, which passing would hide", fewItems)
-
-// errInUse refuses a reload. A start cannot be refused, as earlier releases have accepted these settings.
-var errInUse = errors.New(inUse + ": if they are from a test, flush them and reload again; if they belong to another application, give the new one a namespace")
+// errInUse refuses a reload. A controller that starts waits instead, as its clients need their items.
+var errInUse = errors.New("the cluster holds items of the clients of warm-from, which the values of the old servers would replace: " +
+	"if they can be lost, flush them and reload again; if they belong to another application, give the new one a namespace")
 
 // phase is how a controller treats the old servers when it gets the setting.
 type phase int
@@ -43,7 +42,8 @@ const (
 )
 
 // choosePhase returns the phase of a controller, given that the cluster is not bound to its list. Only a start can wait.
-func (o *Fleet) choosePhase(ctx context.Context) (phase, error) {
+// former is the fleet that a reload replaces, or nil.
+func (o *Fleet) choosePhase(ctx context.Context, former *Fleet) (phase, error) {
 	if o.hasTakenOver(ctx) {
 		return fetching, nil
 	}
@@ -57,29 +57,52 @@ func (o *Fleet) choosePhase(ctx context.Context) (phase, error) {
 		return fetching, nil
 	case peerPasses:
 		return passing, nil
-	case peerWaits && starts:
-		return waiting, nil
 	}
-	o.countHidden(ctx)
+	newest := o.countHidden(ctx)
+	if !starts {
+		if o.hidden > 0 && !o.mayHide(former) {
+			return 0, errInUse
+		}
+		return passing, nil
+	}
+	// Items that are older than the item at passedKey were hidden before this start, too.
+	passed := o.root.Replica.Peek(o.root.Key(passedKey), false)
+	goesOnPassing := o.hasPassed() && newest < passed.Version && o.hidden <= fewItems
 	switch {
-	case o.hidden > fewItems && starts:
-		return fetching, nil
-	case o.hidden > fewItems:
-		return 0, errInUse
-	case starts && !o.hasPassed() && o.areStopped(ctx):
+	case goesOnPassing && !peerWaits:
+		return passing, nil
+	case o.areStopped(ctx):
+		o.foundStopped = true
+		return waiting, nil
+	case o.hidden > 0, peerWaits:
 		return waiting, nil
 	}
 	return passing, nil
 }
 
-// countHidden sets o.hidden.
-func (o *Fleet) countHidden(ctx context.Context) {
+// mayHide reports whether a reload can hide the items of the cluster without bringing back values that they have replaced.
+// That is so if former hides them already, or if they were written while the same servers were stopped, and so empty.
+func (o *Fleet) mayHide(former *Fleet) bool {
+	if former == nil || o.hidden > fewItems {
+		return false
+	}
+	hidesThem := former.Passes() && former.Namespace() == o.Namespace()
+	wereEmpty := former.foundStopped && former.list == o.list
+	return hidesThem || wereEmpty
+}
+
+// countHidden sets o.hidden, and returns the newest version among the items that it has counted.
+func (o *Fleet) countHidden(ctx context.Context) (newest attune.Version) {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	for sh := range o.shards() {
 		keys, _ := o.findHidden(ctx, sh) // the takeover looks again
 		o.hidden += len(keys)
+		for _, key := range keys {
+			newest = max(newest, sh.Replica.Peek(key, false).Version)
+		}
 	}
+	return newest
 }
 
 // hasTakenOver reports whether an internal item shows that the first phase has ended.

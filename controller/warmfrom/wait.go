@@ -20,25 +20,38 @@ import (
 // neither passes commands nor gives the servers up: it waits, and serves as if it had no warm-from.
 //
 // A server that is only out of reach is no reason to wait. It may return with its items, and so undo the writes of the wait.
+//
+// A controller that starts with items of the move waits as well, until they are gone: older values would replace them.
 
 const (
 	// passedKey is the key of an item that shows that the cluster has passed commands, and has kept its data since.
 	passedKey = shard.Reserved + "warm-from-passed"
 	// startAllowance is how long a controller that starts gives the old servers to start as well.
 	startAllowance = time.Second
-	// recountAfter is the pause after the cluster was found to hold too many items, as the search for them is expensive.
+	// recountAfter is the pause after the cluster was found to hold items, as the search for them is expensive.
 	recountAfter = 30 * time.Second
 )
 
 const (
 	waitsForServers = "no server of warm-from was running at the start, so the cluster serves its own items until one of them holds an item: " +
 		"remove warm-from if the move is over, and otherwise correct it or start the servers"
-	servesSeparately = "the servers of warm-from respond now, but commands are not passed to them, as the cluster is in use: " +
+	servesSeparately = "the servers of warm-from are not used, and commands are not passed to them, as the cluster holds items of their clients: " +
 		"remove warm-from if the move is over, and otherwise flush the items that its clients have stored in the cluster"
 )
 
 // Waits reports whether the move has not begun, so that commands must not use o. o may be nil.
 func (o *Fleet) Waits() bool { return o != nil && o.waits }
+
+// whyItWaits returns the first warning of a controller that waits.
+func (o *Fleet) whyItWaits() string {
+	switch {
+	case o.foundStopped:
+		return waitsForServers
+	case o.hidden > 0:
+		return servesSeparately
+	}
+	return "commands are not passed to the servers of warm-from yet, as another controller waits: see its warning"
+}
 
 // notePassing stores the item at passedKey if it is missing. The next call makes up for a failure.
 func (o *Fleet) notePassing() {

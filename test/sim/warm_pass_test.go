@@ -323,20 +323,6 @@ func TestSimMissingServerIsReported(t *testing.T) {
 	}
 }
 
-func TestSimPassingHidesNoCacheThatIsInUse(t *testing.T) {
-	simulate(t, shape{level: linearizable, controllers: 3}, func(w *world) {
-		old := w.newServer(simcache.Options{})
-		old.Set("moved", "old")
-		items := keys("used", 1100)
-		w.pour(w.n(1), items, "v", 100, time.Millisecond)
-		w.refuses(w.reloadWarmFrom("memcached://"+old.String(), w.n(1)), "more than 1000 items")
-		w.restartInTurn(w.machines...)
-		w.requireWarned("must all switch together", "n1")
-		w.must(w.have([]string{"moved"}, "old"))
-		w.getsAre(history.Hit, w.n(2), items[:20])
-	})
-}
-
 // A controller is killed as the first one holds its commands, or while the list is being stored.
 func TestSimKillDuringATakeover(t *testing.T) {
 	for name, victim := range map[string]int{"coordinator": 1, "peer": 2} {

@@ -9,7 +9,10 @@ import (
 	"github.com/attunekv/attune/consistency"
 )
 
-const waitWarning = "no server of warm-from was running"
+const (
+	waitWarning  = "no server of warm-from was running"
+	inUseRefusal = "the cluster holds items of the clients of warm-from"
+)
 
 // restartEmpty is startEmpty for a cluster that then executes commands.
 func (m move) restartEmpty() {
@@ -112,6 +115,9 @@ func TestSimPortThatIsMistypedAtTheStartCanBeCorrected(t *testing.T) {
 		m.must(m.reloadWarmFrom(strings.Replace(m.spec, "11211", "11212", 1)))
 		m.restartEmpty()
 		m.wantOwnItems("1")
+		m.refuses(m.reloadWarmFrom(m.spec, m.n(1)), inUseRefusal)
+		m.want(m.at(1), "delete own\r\n", "DELETED")
+		time.Sleep(time.Second)
 		m.begin()
 		m.wantPassed()
 	})
@@ -171,5 +177,28 @@ func TestSimEmptyStartOutOfReachOfTheOldServersUndoesNoWrite(t *testing.T) {
 		time.Sleep(6 * time.Second)
 		m.wantPassed()
 		m.want(m.at(2), "get session\r\n", "logged-in")
+	})
+}
+
+func TestSimWarmFromThatIsPutBackUndoesNoWrite(t *testing.T) {
+	moving(t, moveLevels, func(m move) {
+		m.old.Set("own", "outdated")
+		m.begin()
+		time.Sleep(3 * time.Second)
+		m.must(m.reloadWarmFrom("", m.machines...))
+		time.Sleep(3 * time.Second)
+		m.wantOwnItems("1")
+		m.refuses(m.reloadWarmFrom(m.spec, m.n(1)), inUseRefusal)
+		m.want(m.at(1), "get own\r\n", "\r\n1\r\n")
+
+		m.restartInTurn(m.machines...) // with the setting
+		time.Sleep(3 * time.Second)
+		m.requireWarned("commands are not passed to them", "n1", "n2", "n3")
+		m.want(m.at(2), "get own\r\n", "\r\n1\r\n")
+
+		m.want(m.at(1), "flush_all\r\n", "OK")
+		time.Sleep(35 * time.Second)
+		m.wantPassed()
+		m.want(m.at(2), "get own\r\n", "outdated")
 	})
 }
