@@ -2,6 +2,7 @@ package kvadapter
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -88,13 +89,7 @@ func TLSFiles(open func(tlsfiles.Names) (*tlsfiles.Files, error)) Option {
 // It contacts no server, so it fails only on an invalid spec, or a directory that cannot be used: a
 // server that is down now may be up when it is first needed.
 func Open(spec string, opts ...Option) (Backend, error) {
-	o := options{pebble: pebble.Options{Log: zap.NewNop()}, tlsFiles: func(names tlsfiles.Names) (*tlsfiles.Files, error) {
-		f, err := tlsfiles.Open(names, func(error) {})
-		if err == nil {
-			f.Close()
-		}
-		return f, err
-	}}
+	o := options{pebble: pebble.Options{Log: zap.NewNop()}, tlsFiles: readTLSFiles}
 	for _, opt := range opts {
 		opt(&o)
 	}
@@ -124,6 +119,15 @@ func Open(spec string, opts ...Option) (Backend, error) {
 	return nil, fmt.Errorf("unknown backend %q: choose embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir", WithoutPassword(spec))
 }
 
+// readTLSFiles reads TLS files once.
+func readTLSFiles(names tlsfiles.Names) (*tlsfiles.Files, error) {
+	f, err := tlsfiles.Open(names, func(error) {})
+	if err == nil {
+		f.Close()
+	}
+	return f, err
+}
+
 // unlessFailed keeps a store that could not be opened from becoming a Backend that is not nil.
 func unlessFailed(b Backend, err error) (Backend, error) {
 	if err != nil {
@@ -136,8 +140,5 @@ func unlessFailed(b Backend, err error) (Backend, error) {
 // such as password=. A URL that has neither is returned as it is.
 func WithoutPassword(spec string) string { return serverurl.WithoutPassword(spec) }
 
-// MemcachedKeys calls fn with the key of every item in the memcached server at addr, until fn returns false. It is
-// meant for a server that another program has filled. It returns the same errors as a [Scanner].
-func MemcachedKeys(ctx context.Context, addr string, fn func(key []byte) bool) error {
-	return memcached.Keys(ctx, addr, fn)
-}
+// RefusePassword returns an error if a URL seems to contain a password. The error does not repeat the URL.
+func RefusePassword(spec string) error { return errors.Unwrap(serverurl.Refusal(spec, nil)) }

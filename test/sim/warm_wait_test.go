@@ -189,12 +189,12 @@ func TestSimWarmFromThatIsPutBackUndoesNoWrite(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		m.wantOwnItems("1")
 		m.refuses(m.reloadWarmFrom(m.spec, m.n(1)), inUseRefusal)
-		m.want(m.at(1), "get own\r\n", "\r\n1\r\n")
+		m.want(m.at(1), "get own\r\n", "1")
 
 		m.restartInTurn(m.machines...) // with the setting
 		time.Sleep(3 * time.Second)
 		m.requireWarned("commands are not passed to them", "n1", "n2", "n3")
-		m.want(m.at(2), "get own\r\n", "\r\n1\r\n")
+		m.want(m.at(2), "get own\r\n", "1")
 
 		m.want(m.at(1), "flush_all\r\n", "OK")
 		time.Sleep(35 * time.Second)

@@ -196,7 +196,12 @@ func (h *Hashing) String() string {
 	for i, s := range h.Servers {
 		entries[i] = s.String()
 	}
-	text := Scheme + strings.Join(entries, ",") + "?hash=" + h.Hash
+	return Scheme + strings.Join(entries, ",") + "?" + h.Options()
+}
+
+// Options returns the part of the URL after the question mark.
+func (h *Hashing) Options() string {
+	text := "hash=" + h.Hash
 	if h.Prefix != "" {
 		text += "&prefix=" + strings.ReplaceAll(url.QueryEscape(h.Prefix), "%3A", ":")
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -52,6 +53,8 @@ const anyHash = "any"
 //
 //	memcached://host:port[,host:port...]?hash=modula[:md5][,gomemcache][&prefix=app:][&hash_tag={}][&timeout=200ms][&namespace=shop]
 //
+// For TLS and a login, it takes the scheme memcacheds, a user and the options of a [kvadapter.ForeignMemcached].
+//
 // If clients of several kinds use the servers, hash lists all of them. With hash=any, all servers are asked for each
 // key. Open does not connect. The caller closes the Fleet.
 func Open(spec string) (*Fleet, error) {
@@ -59,15 +62,50 @@ func Open(spec string) (*Fleet, error) {
 	if err == nil {
 		return f, nil
 	}
-	if shown := kvadapter.WithoutPassword(spec); shown != spec {
-		// err may repeat parts of the URL.
-		return nil, fmt.Errorf("%q: want memcached://host:port[,host:port...]?hash=HOW, without user and password: these servers are used without a login", shown)
+	// If there is a password, err may repeat parts of it.
+	return nil, fmt.Errorf("%q: %w", kvadapter.WithoutPassword(spec), cmp.Or(kvadapter.RefusePassword(spec), err))
+}
+
+// tlsScheme replaces [clienthash.Scheme] for servers with TLS.
+const tlsScheme = "memcacheds://"
+
+// accessOptions are the options for TLS and a login.
+var accessOptions = []string{"password_file", "ca", "cert", "key"}
+
+// cutLogin splits a URL into its scheme with its user, if any, and the URL of a [clienthash.Hashing].
+func cutLogin(spec string) (beginning, hashing string) {
+	spec = strings.TrimSpace(spec)
+	for _, scheme := range []string{clienthash.Scheme, tlsScheme} {
+		rest, ok := strings.CutPrefix(spec, scheme)
+		if !ok {
+			continue
+		}
+		if user, list, found := strings.Cut(rest, "@"); found && !strings.ContainsAny(user, "/?,") {
+			return scheme + user + "@", clienthash.Scheme + list
+		}
+		return scheme, clienthash.Scheme + rest
 	}
-	return nil, fmt.Errorf("%q: %w", spec, err)
+	return "", spec
+}
+
+// accessQuery returns the accessOptions among options as the end of a URL, or "" if there are none.
+func accessQuery(options map[string]string) string {
+	query := make(url.Values)
+	for _, name := range accessOptions {
+		if value, ok := options[name]; ok {
+			query.Set(name, value)
+		}
+	}
+	if len(query) == 0 {
+		return ""
+	}
+	return "?" + query.Encode()
 }
 
 func parse(spec string) (*Fleet, error) {
-	servers, options, err := clienthash.ParseURL(spec, "hash", "prefix", "hash_tag", "timeout", namespace.Option)
+	beginning, hashing := cutLogin(spec)
+	known := slices.Concat([]string{"hash", "prefix", "hash_tag", "timeout", namespace.Option}, accessOptions)
+	servers, options, err := clienthash.ParseURL(hashing, known...)
 	if err != nil {
 		return nil, err
 	}
@@ -75,12 +113,13 @@ func parse(spec string) (*Fleet, error) {
 	if err != nil || timeout <= 0 {
 		return nil, fmt.Errorf("timeout=%s: want a duration above 0, such as 200ms", options["timeout"])
 	}
+	urlOf := func(s clienthash.Server) kvadapter.ForeignMemcached {
+		return kvadapter.ForeignMemcached(beginning + s.Addr + accessQuery(options))
+	}
 	for _, s := range servers {
-		b, err := kvadapter.Open(clienthash.Scheme + s.Addr) // it does not dial, and validates the address
-		if err != nil {
-			return nil, fmt.Errorf("server %q: want host:port or /path/to/socket: %w", s.Addr, cmp.Or(errors.Unwrap(err), err))
+		if err := urlOf(s).Check(); err != nil {
+			return nil, fmt.Errorf("server %q: %w", s.Addr, cmp.Or(errors.Unwrap(err), err))
 		}
-		_ = b.Close()
 	}
 	f := new(Fleet)
 	if name, ok := options[namespace.Option]; ok {
@@ -94,7 +133,9 @@ func parse(spec string) (*Fleet, error) {
 		return nil, err
 	}
 	for _, s := range servers {
-		f.Servers = append(f.Servers, newServer(s.Addr, timeout))
+		server := newServer(s.Addr, timeout)
+		server.url, server.shakesHands = urlOf(s), beginning != clienthash.Scheme
+		f.Servers = append(f.Servers, server)
 	}
 	return f, nil
 }
@@ -247,18 +288,11 @@ func (s *Server) Flush() error {
 
 // Keys calls fn for every key of s, until fn returns false. It can take a long time.
 func (s *Server) Keys(ctx context.Context, fn func(key []byte) bool) error {
-	return kvadapter.MemcachedKeys(ctx, s.Addr, fn)
+	return s.url.Keys(ctx, fn)
 }
 
 // Items returns the number of items in s.
-func (s *Server) Items(ctx context.Context) (int64, error) {
-	b, err := kvadapter.Open(clienthash.Scheme + s.Addr)
-	if err != nil {
-		return 0, err
-	}
-	defer b.Close()
-	return b.(kvadapter.Counter).Items(ctx)
-}
+func (s *Server) Items(ctx context.Context) (int64, error) { return s.url.Items(ctx) }
 
 var (
 	// ErrDown is the error of requests that were not sent: the server does not respond.

@@ -16,6 +16,10 @@ func TestOpenRefusesWhatMakesNoSense(t *testing.T) {
 		"memcached://a:1,b:2?hash=crc":                     "want modula",
 		"memcached://a:1,b:2?hash=modula:sha1":             "want default",
 		"memcached://a:1,b:2?hash=gomemcache:md5":          "only one hash function",
+		"memcached://ann@a:1":                              "want both a user",
+		"memcached://a:1?ca=ca.crt":                        "write memcacheds://",
+		"memcacheds://one=a:1:5,b:2?hash=twemproxy":        "",
+		"memcached://a:1,b:2:10000?hash=php_memcache":      "add up to at most 10000",
 		"memcached://a:1?timeout=0s":                       "above 0",
 		"memcached://a:1?max_idle=1":                       "unknown or repeated option max_idle",
 		"memcached://a:1,b:2?hash=modula&hash=ketama":      "repeated option hash",
@@ -24,7 +28,7 @@ func TestOpenRefusesWhatMakesNoSense(t *testing.T) {
 		"memcached://a:1,b:2?hash=any":                     "",
 		"memcached://a:1,b:2?hash=any,modula":              "any stands alone",
 		"memcached://one=a:1:5,two=b:2?hash=twemproxy":     "",
-		"memcached://10.0.0.256:1":                         "want host:port",
+		"memcached://10.0.0.256:1":                         "is not host:port",
 		"memcached:///run/memcached.sock":                  "",
 	} {
 		f, err := Open(spec)

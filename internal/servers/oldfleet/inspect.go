@@ -35,6 +35,8 @@ const (
 type HashCheck struct {
 	Listed, Misplaced int64
 	LacksServer       bool // the other keys show that the clients use a further server; see [clienthash.Sample]
+	// Fitting, unless nil, is another hashing that explains the keys. It is set only if the check is Wrong.
+	Fitting *clienthash.Hashing
 }
 
 // Wrong reports whether the clients must use another hash. A wrong hash misplaces about half of the items or more; fewer
@@ -58,11 +60,13 @@ func (f *Fleet) CheckHash(ctx context.Context) (check HashCheck, err error) {
 	if !canBeMisplaced && !sample.CanTell() {
 		return check, ErrNothingToCheck
 	}
+	var held [][][]byte
 	for _, s := range f.Servers {
 		keys, err := s.someKeys(ctx, checkedKeys)
 		if err != nil {
 			return check, err
 		}
+		held = append(held, slices.Clone(keys[:min(len(keys), clienthash.FitKeys)]))
 		for _, key := range keys {
 			check.Listed++
 			if f.Has(s, key) {
@@ -73,6 +77,9 @@ func (f *Fleet) CheckHash(ctx context.Context) (check HashCheck, err error) {
 		}
 	}
 	check.LacksServer = sample.LacksServer()
+	if check.Wrong() {
+		check.Fitting = f.hashings[0].Fit(held)
+	}
 	return check, nil
 }
 
@@ -227,6 +234,20 @@ func (s *Server) MayRun() bool {
 		return !failure.IsNotFound
 	}
 	return !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, fs.ErrNotExist)
+}
+
+// CheckAccess returns why no connection to s can be made, or nil.
+func (s *Server) CheckAccess(ctx context.Context) error {
+	return s.inspect(ctx, func(c *conn) error { return c.learnRelease(s.timeout) })
+}
+
+// Evictions returns how many items s has evicted since its start.
+func (s *Server) Evictions(ctx context.Context) (n int64, err error) {
+	err = s.inspect(ctx, func(c *conn) (err error) {
+		n, err = c.stat("evictions")
+		return err
+	})
+	return n, err
 }
 
 // HoldsItems reports whether s responds, and holds an item.

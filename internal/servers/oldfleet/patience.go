@@ -94,21 +94,18 @@ func (c *patientConn) persist(transfer func() error) error {
 }
 
 // dialPatiently calls dial with a timeout. It calls it again if that has run out only because this process was stalled.
-func dialPatiently(ctx context.Context, timeout time.Duration, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
+func dialPatiently(ctx context.Context, timeout time.Duration, dial func(context.Context) (*conn, error)) (*conn, error) {
 	for left := timeout; ; {
 		attempt, cancel := context.WithTimeout(ctx, timeout)
 		waited := make(chan time.Duration)
 		go func() { waited <- timeUntilEnd(attempt) }()
-		nc, err := dial(attempt)
+		c, err := dial(attempt)
 		deadline, _ := attempt.Deadline()
 		timedOut := !time.Now().Before(deadline)
 		cancel()
 		left -= <-waited
-		if err == nil {
-			return &patientConn{Conn: nc}, nil
-		}
-		if !timedOut || left <= secondLook {
-			return nil, err
+		if err == nil || !timedOut || left <= secondLook {
+			return c, err
 		}
 	}
 }

@@ -94,7 +94,7 @@ func TestServerThatTricklesStillTimesOut(t *testing.T) {
 func TestDialThatTimesOutIsNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dials := 0
-		_, err := dialPatiently(t.Context(), defaultTimeout, func(ctx context.Context) (net.Conn, error) {
+		_, err := dialPatiently(t.Context(), defaultTimeout, func(ctx context.Context) (*conn, error) {
 			dials++
 			<-ctx.Done()
 			return nil, ctx.Err()

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/servers/serveraddr"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 const (
@@ -35,6 +36,8 @@ const (
 	bytesPerTimeout = 1 << 20
 	// trustedIdle is how long a connection may have been idle for a write to be sent on it without a ping.
 	trustedIdle = 100 * time.Millisecond
+	// handshakeTimeouts is how many timeouts a connection with TLS or a login may take, as these add round trips.
+	handshakeTimeouts = 3
 	// maxValue is the largest value that any memcached server can store, in bytes.
 	maxValue = 1 << 30
 )
@@ -42,6 +45,9 @@ const (
 // Server is one memcached server.
 type Server struct {
 	Addr string
+
+	url         kvadapter.ForeignMemcached
+	shakesHands bool // url has TLS or a login
 
 	dialer   serveraddr.Dialer
 	dial     dialFunc // that of dialer, unless the network is simulated
@@ -307,12 +313,25 @@ func (s *Server) put(c *conn) {
 }
 
 func (s *Server) connect() (*conn, error) {
-	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)
-	defer cancel()
+	timeout := s.timeout
+	if s.shakesHands {
+		timeout *= handshakeTimeouts
+	}
+	return dialPatiently(s.ctx, timeout, s.connectOnce)
+}
+
+// connectOnce is one attempt of connect.
+func (s *Server) connectOnce(ctx context.Context) (*conn, error) {
 	s.mu.Lock()
 	s.dialsBegun++
 	s.mu.Unlock()
 	nc, err := s.dial(ctx, network(s.Addr), s.Addr)
+	if err == nil {
+		nc = &patientConn{Conn: nc}
+	}
+	if err == nil && s.shakesHands {
+		nc, err = s.url.Handshake(ctx, nc)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dialsEnded++

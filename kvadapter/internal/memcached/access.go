@@ -1,6 +1,7 @@
 package memcached
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -23,7 +24,8 @@ import (
 // memcachedAccess holds the TLS and SASL settings that the servers require of a connection.
 type memcachedAccess struct {
 	tls          *tlsfiles.Files // nil: plain text
-	user         string          // for SASL PLAIN; empty: no login
+	user         string          // empty: no login
+	textLogin    bool            // the login is that of the text protocol, and not SASL PLAIN
 	passwordFile string          // read for each connection, so that the password can be changed
 }
 
@@ -34,7 +36,13 @@ type denied string
 
 func (d denied) Error() string { return string(d) }
 
-// handshake sets up TLS and SASL on nc, within the deadline of ctx. It closes nc if that fails.
+// Handshake sets up TLS and the login on a new connection to the first server, within the deadline of ctx. It closes nc if
+// that fails.
+func (m *Store) Handshake(ctx context.Context, nc net.Conn) (net.Conn, error) {
+	return m.Current().servers[0].handshake(ctx, nc)
+}
+
+// handshake sets up TLS and the login on nc, within the deadline of ctx. It closes nc if that fails.
 func (s *memcachedServer) handshake(ctx context.Context, nc net.Conn) (_ net.Conn, err error) {
 	defer func() {
 		if err != nil {
@@ -52,12 +60,21 @@ func (s *memcachedServer) handshake(ctx context.Context, nc net.Conn) (_ net.Con
 			return nil, err
 		}
 	}
-	if s.access.user != "" {
-		err = s.authenticate(in)
-		if err != nil {
-			return nil, err
-		}
+	if s.access.user == "" {
+		return in, nil
+	}
+	password, err := userinput.Word(s.access.passwordFile)
+	if err != nil {
+		return nil, denied(fmt.Sprintf("no password: %v", err))
+	}
+	if s.access.textLogin {
+		err = s.authenticateInText(in, password)
+	} else {
+		err = s.authenticate(in, password)
 		in = newBinaryConn(in)
+	}
+	if err != nil {
+		return nil, err
 	}
 	return in, nil
 }
@@ -124,11 +141,7 @@ func memcachedSocket(c net.Conn) *net.TCPConn {
 }
 
 // authenticate logs in with SASL PLAIN, which memcached supports in its binary protocol only.
-func (s *memcachedServer) authenticate(nc net.Conn) error {
-	password, err := userinput.Word(s.access.passwordFile)
-	if err != nil {
-		return denied(fmt.Sprintf("no password: %v", err))
-	}
+func (s *memcachedServer) authenticate(nc net.Conn, password string) error {
 	request := appendBinaryHead(nil, binaryAuth, len("PLAIN"), 0, len(s.access.user)+len(password)+2, 0)
 	request = append(request, "PLAIN\x00"...)
 	request = append(append(append(request, s.access.user...), 0), password...)
@@ -158,6 +171,28 @@ func (s *memcachedServer) authenticate(nc net.Conn) error {
 	default:
 		return denied(fmt.Sprintf("it rejects user %s or the password in %s (%s)", s.access.user, s.access.passwordFile, strings.TrimSpace(printableText(text))))
 	}
+}
+
+// authenticateInText logs in with a set, as memcached -Y requires. The item has expired, so a server without logins does not
+// keep the password. No error quotes the response, which might repeat the password.
+func (s *memcachedServer) authenticateInText(nc net.Conn, password string) error {
+	login := s.access.user + " " + password
+	if _, err := fmt.Fprintf(nc, "set attune:login 0 -1 %d\r\n%s\r\n", len(login), login); err != nil {
+		return err
+	}
+	line, err := bufio.NewReader(nc).ReadSlice('\n') // nothing follows the response
+	switch {
+	case hungUp(err):
+		return denied("it closes the connection at a login in the text protocol: write memcacheds:// if it requires TLS; SASL (memcached -S) cannot be used here")
+	case err != nil:
+		return err
+	case bytes.HasPrefix(line, tooManyConns):
+		s.slots.backOff()
+		return errTooManyConns
+	case string(line) != "STORED"+lineEnd:
+		return denied(fmt.Sprintf("it rejects user %s or the password in %s", s.access.user, s.access.passwordFile))
+	}
+	return nil
 }
 
 // printableText makes a server's text fit on one line.

@@ -54,10 +54,11 @@ const (
 // which Get returns ErrNotFound. A caller avoids that by staying within the capacity that Measure reports.
 type Store struct {
 	fleet.Lists[*memcachedFleet]
-	tlsFiles func(tlsfiles.Names) (*tlsfiles.Files, error)
-	spill    *spill.File // may be nil
-	dial     dialFunc    // may be nil
-	files    *FilePool   // may be nil
+	tlsFiles  func(tlsfiles.Names) (*tlsfiles.Files, error)
+	spill     *spill.File // may be nil
+	dial      dialFunc    // may be nil
+	files     *FilePool   // may be nil
+	textLogin bool        // see Options
 }
 
 // memcachedFleet is the servers of a URL. It is immutable.
@@ -69,12 +70,13 @@ type memcachedFleet struct {
 
 var _ fleet.List = (*memcachedFleet)(nil)
 
-// Options are the settings of a Store that its URL does not have. Each may be nil.
+// Options are the settings of a Store that its URL does not have. Each may be left out.
 type Options struct {
-	TLSFiles func(tlsfiles.Names) (*tlsfiles.Files, error) // needed for a URL with TLS
-	Spill    *spill.File                                   // for long listings
-	Dial     dialFunc                                      // opens all connections; no name is looked up then
-	Files    *FilePool                                     // limits the connections
+	TLSFiles  func(tlsfiles.Names) (*tlsfiles.Files, error) // needed for a URL with TLS
+	Spill     *spill.File                                   // for long listings
+	Dial      dialFunc                                      // opens all connections; no name is looked up then
+	Files     *FilePool                                     // limits the connections
+	TextLogin bool                                          // log in as memcached -Y requires, and not with SASL
 }
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -104,7 +106,7 @@ func HasScheme(spec string) bool {
 // counting the connections for small writes, statistics and event loops. A [FilePool] may allow fewer. Names are
 // resolved when a connection is made, not before: a server may start later, and may move.
 func Open(spec string, o Options) (*Store, error) {
-	m := &Store{tlsFiles: o.TLSFiles, spill: o.Spill, dial: o.Dial, files: o.Files}
+	m := &Store{tlsFiles: o.TLSFiles, spill: o.Spill, dial: o.Dial, files: o.Files, textLogin: o.TextLogin}
 	m.Meter.Open(defaultSlabs.cost())
 	if err := m.Reconfigure(spec); err != nil {
 		return nil, err
@@ -143,7 +145,7 @@ func (m *Store) newFleet(spec string, inUse []fleet.Member) (*memcachedFleet, er
 	if err != nil {
 		return nil, fmt.Errorf("backend %s: %w", serverurl.WithoutPassword(spec), err)
 	}
-	access := memcachedAccess{user: options.User, passwordFile: options.PasswordFile}
+	access := memcachedAccess{user: options.User, passwordFile: options.PasswordFile, textLogin: m.textLogin}
 	if options.TLS {
 		access.tls, err = m.tlsFiles(options.Files)
 		if err != nil {

@@ -64,15 +64,10 @@ func (f *memcachedFleet) Scan(ctx context.Context, scan *fleet.Listing) error {
 	return failed
 }
 
-// Keys calls fn with the key of every item in the memcached server at addr, until fn returns false. It is
+// ForeignKeys calls fn with the key of every item in the first server, until fn returns false. It is
 // meant for a server that another program has filled. It returns the same errors as a kvadapter.Scanner.
-func Keys(ctx context.Context, addr string, fn func(key []byte) bool) error {
-	b, err := Open(memcachedScheme+addr, Options{})
-	if err != nil {
-		return err
-	}
-	defer b.Close()
-	s := b.Current().servers[0]
+func (m *Store) ForeignKeys(ctx context.Context, fn func(key []byte) bool) error {
+	s := m.Current().servers[0]
 	list := memcachedList{bound: memcachedListBound, foreign: true}
 	for more := true; more; more = list.next() {
 		if err := s.list(ctx, &list); err != nil {

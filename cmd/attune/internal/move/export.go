@@ -17,7 +17,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
@@ -54,8 +53,11 @@ can move back to them with a warm cache. Items keep their flags and their remain
 
 The option hash in the URL says how your clients choose a server, so that they find the items. It is
 modula, ketama or ketama_weighted for libmemcached, pylibmc and php-memcached, or else gomemcache,
-dalli, pymemcache, spymemcached, spymemcached_ketama, twemproxy, twemproxy_modula, jump or
-mediawiki.
+dalli, pymemcache, spymemcached, spymemcached_ketama, twemproxy, twemproxy_modula, jump,
+mediawiki or php_memcache. docs/reference/hashes.md lists all.
+
+For servers with TLS and a login, write memcacheds://USER@HOST:PORT?password_file=FILE&ca=FILE.
+The login is that of memcached -Y, and not SASL.
 
 With --follow, the command keeps running until you interrupt it. It deletes from the plain servers
 each key that changes in the cluster after the moment of the copy. So your clients can move one
@@ -165,7 +167,10 @@ func (e *exporter) warnAboutNamespace() {
 func (e *exporter) watchEvictions(ctx context.Context) func() int64 {
 	var all []func() int64
 	for _, s := range e.fleet.Servers {
-		all = append(all, watchEvictions(ctx, client.Access{}, s.Addr))
+		all = append(all, watchCounter(func() (int64, bool) {
+			n, err := s.Evictions(ctx)
+			return n, err == nil
+		}))
 	}
 	return func() (sum int64) {
 		for _, evictions := range all {
