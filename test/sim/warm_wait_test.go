@@ -84,6 +84,10 @@ func TestSimMoveGoesOnWhenTheOldServersStartLast(t *testing.T) {
 		m.old.Set("own", "unswitched")
 		time.Sleep(3 * time.Second)
 		m.wantPassed()
+		m.must(m.stop(m.machines...)) // the hidden item is no reason to stop passing
+		m.start(m.machines...)
+		m.await("all are ready", m.allReady)
+		m.wantPassed()
 		m.awaitHealthy()
 		m.takeOver(m.n(1), m.port)
 		m.want(m.at(2), "get own\r\n", "unswitched")
