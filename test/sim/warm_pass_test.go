@@ -70,6 +70,9 @@ func movingAt(t *testing.T, ports []int, levels []consistency.Level, test func(m
 // reloadWarmFrom changes the setting at some running controllers, and for all later starts.
 func (w *world) reloadWarmFrom(spec string, at ...*machine) error {
 	w.journal.note("warm-from is %q at %v", spec, at)
+	if len(at) > 0 && w.config(at[0]).WarmFrom == "" {
+		w.removeProbes()
+	}
 	former := w.tune
 	w.tune = func(c *controller.Config) {
 		if former != nil {
@@ -84,6 +87,12 @@ func (w *world) reloadWarmFrom(spec string, at ...*machine) error {
 	}
 	time.Sleep(time.Second) // until the peers know
 	return nil
+}
+
+// removeProbes deletes the items of the health check, for which warm-from would be refused.
+func (w *world) removeProbes() {
+	w.doAll(w.n(1), history.Delete, probeKeys, "")
+	time.Sleep(time.Second)
 }
 
 // takeOver does what attune import does first.
@@ -182,6 +191,7 @@ func (m move) count(addrs ...string) (stop func() (failed int)) {
 func TestSimMoveByARollingDeployment(t *testing.T) {
 	moving(t, allLevels, func(m move) {
 		m.want(m.at(1), "set session 0 0 5\r\nsmoke\r\n", "STORED")
+		m.want(m.at(1), "delete session\r\n", "DELETED")
 		time.Sleep(time.Second)
 		m.begin()
 		m.requireWarned("run attune import", "n1", "n2", "n3")

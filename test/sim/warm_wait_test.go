@@ -121,7 +121,7 @@ func TestSimPortThatIsMistypedAtTheStartCanBeCorrected(t *testing.T) {
 		m.wantOwnItems("1")
 		m.refuses(m.reloadWarmFrom(m.spec, m.n(1)), inUseRefusal)
 		m.want(m.at(1), "delete own\r\n", "DELETED")
-		time.Sleep(time.Second)
+		m.removeProbes()
 		m.begin()
 		m.wantPassed()
 	})

@@ -242,6 +242,7 @@ func (e *exporter) send(ctx context.Context, batch []oldfleet.Request) error {
 		oldfleet.Do(batch)
 		var again []oldfleet.Request
 		var failed error
+		var failedAt *oldfleet.Server
 		for i := range batch {
 			switch r := &batch[i]; {
 			case errors.Is(r.Err, oldfleet.ErrTooOld):
@@ -252,7 +253,7 @@ func (e *exporter) send(ctx context.Context, batch []oldfleet.Request) error {
 					fmt.Fprintf(e.errs, "rejected: %q: %v\n", r.Key, r.Err)
 				}
 			case r.Err != nil:
-				failed = r.Err
+				failed, failedAt = r.Err, r.Server
 				again = append(again, *r)
 			case r.Verb == oldfleet.Set:
 				e.stored++
@@ -262,7 +263,7 @@ func (e *exporter) send(ctx context.Context, batch []oldfleet.Request) error {
 			return nil
 		}
 		if time.Since(start) > retryTimeout {
-			return failed
+			return cmp.Or(failedAt.CheckAccess(ctx), failed) // the requests to a server that is down fail without a cause
 		}
 		batch = again
 		if !sleep.For(ctx, restorePause) {
