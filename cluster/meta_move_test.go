@@ -9,7 +9,7 @@ import (
 
 func TestMoveIsAnnouncedIfItFits(t *testing.T) {
 	move := Move{Layout: 7, Namespace: "shop:"}
-	for size, want := range map[int]Move{20: move, 225: {}} {
+	for size, want := range map[int]Move{20: move, 220: {}} {
 		addr := strings.Repeat("a", size)
 		m := meta{id: 1, peer: addr, listen: addr, move: move}
 		sent := m.append(nil)

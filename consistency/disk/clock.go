@@ -9,8 +9,8 @@ import (
 
 // clockName is the file with the offset of the wall clock from the engine's clock. The directory is complete without it.
 //
-// Release 0.9.0 counts no downtime, so a run of it makes the offset wrong, and items would expire early. That release
-// removes all files with tmpSuffix when it opens a log. So the offset is there only if no such run has followed it.
+// Stored directories have the file under this name, so it keeps tmpSuffix. A program that counts no downtime makes the offset
+// wrong, and items would expire early. It removes all files with that suffix when it opens a log, and so the offset too.
 const clockName = "offset" + tmpSuffix
 
 // clockLen is the length of that file's payload.

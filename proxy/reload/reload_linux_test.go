@@ -117,11 +117,13 @@ func TestSettingsFromAPipeAreRefusedWithoutATrial(t *testing.T) {
 
 func TestProgramThatIgnoresTheTrialIsNotUsed(t *testing.T) {
 	r := newReloader(t, nil)
-	if err := os.WriteFile(r.Args[0], []byte("#!/bin/sh\n"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.reload(t.Context()); !strings.Contains(err.Error(), "cannot take over") {
-		t.Error(err)
+	for _, printed := range []string{"", trialPassed} { // a program without an answer would lose the raw input
+		if err := os.WriteFile(r.Args[0], []byte("#!/bin/sh\nprintf '"+printed+"'\n"), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := r.reload(t.Context()); !strings.Contains(err.Error(), "cannot take over") {
+			t.Error(err)
+		}
 	}
 }
 

@@ -63,7 +63,7 @@ func (s *stage) awaitRefusal(n *attunetest.Controller, skipped int) {
 	attunetest.Eventually(s.t, n.Name+" logs the refusal", func() bool {
 		_, lines := n.LogTail(1)
 		log, _ := n.LogTail(lines - skipped)
-		return strings.Contains(log, "runs a release before 0.9.0: upgrade all controllers")
+		return strings.Contains(log, "runs a release before 0.10.0: upgrade all controllers")
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/internal/report/status"
+	"github.com/attunekv/attune/internal/transport/protonum"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/protocol"
 )
@@ -198,7 +199,7 @@ func TestSimWritesAreDeferredOnlyIfTheProxyAsks(t *testing.T) {
 		for i, want := range []string{"STORED", "SERVER_ERROR " + failure.Deferred.Error()} {
 			a, _ := protocol.ParseAnnouncement([]byte(w.firstLine(w.n(1), protocol.ReadinessCommand)))
 			n := protocol.Numbering{First: attune.WriteID{Slot: 7, Round: uint32(i + 1)}, Bytes: uint32(len(writes)), FirstSent: a.Clock}
-			n.Defers = i == 1 && a.Defers
+			n.Defers = i == 1 && a.Protocol >= protonum.Deferral
 			c := w.pipeline(w.n(1))
 			defer c.Close()
 			w.must(c.ask(string(n.Append(nil, false))+writes, "SERVER_ERROR "+failure.NoQuorum.Error()+"\r\n"))

@@ -75,7 +75,7 @@ func (c *Core) noteReading(m *pb.Message) {
 	if !isGrantedVote(m) || m.GetTerm() != c.term {
 		return
 	}
-	reading := c.leaderTime() // a voter of release 0.9.0 or older sends none, so it confirms no downtime
+	reading := c.leaderTime() // a vote without a reading confirms no downtime
 	if len(m.Context) == readingLen {
 		reading = int64(binary.LittleEndian.Uint64(m.Context))
 	}

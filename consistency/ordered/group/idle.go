@@ -4,13 +4,15 @@ import (
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/attunekv/attune/internal/transport/protonum"
 )
 
 // An entry costs a sync at each member, so an idle leader proposes one only when an item expires. Until then its heartbeats
 // carry the time, in fields that Raft does not use:
 //
 //	MsgHeartbeat      Index: the log clock. LogTerm: set if nothing changes between the entry Commit and that time
-//	MsgHeartbeatResp  Index: set by a member that reads these fields
+//	MsgHeartbeatResp  Index: the member's protocol number
 //	MsgVoteResp       Index: the time of the voter's replica, if it grants the vote
 //
 // So the members still know the log clock, by which they count downtime, and report the remaining TTLs. A member that has missed
@@ -56,7 +58,7 @@ func (c *Core) attachTime(m *pb.Message) {
 			m.LogTerm = new(uint64(1))
 		}
 	case pb.MsgHeartbeatResp:
-		m.Index = new(uint64(1))
+		m.Index = new(uint64(protonum.Current))
 	case pb.MsgVoteResp:
 		if isGrantedVote(m) {
 			m.Index = new(uint64(c.cfg.Machine.Now()))
@@ -67,7 +69,7 @@ func (c *Core) attachTime(m *pb.Message) {
 // noteTime reads the fields above in a message that Raft is about to get.
 func (c *Core) noteTime(m *pb.Message) {
 	switch {
-	case m.GetType() == pb.MsgHeartbeatResp && m.Index == nil:
+	case m.GetType() == pb.MsgHeartbeatResp && protonum.Number(m.GetIndex()) < protonum.IdleTime:
 		c.idling.olderUntil = c.now + olderPeerFor
 	case isGrantedVote(m) && m.GetTerm() == c.term && int64(m.GetIndex()) > c.leaderTime():
 		c.clock.set(int64(m.GetIndex()), c.mono())

@@ -14,13 +14,13 @@ func TestSimFarLeaderYields(t *testing.T) {
 		onlyLeaderReports         bool
 		yields                    bool
 	}{
-		"one slow machine":       {toOther: 40, toThird: 40, between: 1, yields: true},
-		"one slow link":          {toOther: 40, toThird: 1, between: 1},
-		"three regions":          {toOther: 140, toThird: 80, between: 60},
-		"zones":                  {toOther: 9, toThird: 9, between: 1},
-		"busy machines":          {toOther: 40, toThird: 40, between: 1, noise: 30},
-		"peers of release 0.9.0": {toOther: 40, toThird: 40, between: 1, onlyLeaderReports: true},
-		"a dead peer":            {toOther: 40, between: 1},
+		"one slow machine":                 {toOther: 40, toThird: 40, between: 1, yields: true},
+		"one slow link":                    {toOther: 40, toThird: 1, between: 1},
+		"three regions":                    {toOther: 140, toThird: 80, between: 60},
+		"zones":                            {toOther: 9, toThird: 9, between: 1},
+		"busy machines":                    {toOther: 40, toThird: 40, between: 1, noise: 30},
+		"peers that report no round trips": {toOther: 40, toThird: 40, between: 1, onlyLeaderReports: true},
+		"a dead peer":                      {toOther: 40, between: 1},
 	} {
 		s := newSim(t, 1, broken{})
 		leader, other := s.roles(t)

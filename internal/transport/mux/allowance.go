@@ -4,6 +4,8 @@ import (
 	"errors"
 	"math"
 	"time"
+
+	"github.com/attunekv/attune/internal/transport/protonum"
 )
 
 // An offer of wide windows promises memory to any number of streams, and cannot be withdrawn from bytes in transit. So the side
@@ -25,7 +27,6 @@ type lender struct {
 	reserves Memory // shared by all trunks; it counts unused and unread
 	unused   int    // bytes that were granted, and have neither arrived nor been returned
 	unread   int    // bytes beyond the windows that wait in streams, and their extra windows
-	wasAsked bool   // the other side knows allowances
 }
 
 // share returns how many further bytes the trunk may be granted. It may have half of what the others leave, so one whose streams
@@ -98,14 +99,13 @@ func (t *Trunk) settleLocked(h header) (borrowed int, err error) {
 	}
 	borrowed, err = t.lender.settle(h)
 	if h.has(asks) {
-		t.lender.wasAsked = true
 		t.grantLocked()
 	}
 	return borrowed, err
 }
 
 func (t *Trunk) grantLocked() {
-	if t.err == nil && t.lender.wasAsked {
+	if t.err == nil && t.peerProtocol >= protonum.Allowances {
 		t.sendAllowanceLocked(t.lender.grant())
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"testing/iotest"
 	"testing/synctest"
 	"time"
+
+	"github.com/attunekv/attune/internal/transport/protonum"
 )
 
 func doNotRead(*Stream) { time.Sleep(time.Hour) }
@@ -43,8 +45,8 @@ func TestInputBeyondTheWindowsEndsTheTrunk(t *testing.T) {
 		"one stream":           bytes.Repeat(frame(header{size: maxData}), mediumWindow/maxData+1),
 		"many streams":         manyStreams,
 		"without an allowance": frame(header{size: 1, flags: borrows}),
-		"beyond the allowance": append(frame(header{flags: asks}), bytes.Repeat(frame(header{size: maxData, flags: borrows | asks}), 2*mediumWindow/maxData)...),
-		"an unearned return":   frame(header{allowance: 1}),
+		"beyond the allowance": append(frame(header{allowance: uint8(protonum.Current), flags: asks}), bytes.Repeat(frame(header{size: maxData, flags: borrows | asks}), 2*mediumWindow/maxData)...),
+		"an unearned return":   append(frame(header{}), frame(header{allowance: 1})...),
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			if trunk := receiveAll(t, frames, doNotRead); trunk.err != errOverrun {

@@ -1,6 +1,10 @@
 package mux
 
-import "time"
+import (
+	"time"
+
+	"github.com/attunekv/attune/internal/transport/protonum"
+)
 
 // A proxy of release 0.10.0 knows no allowances, but it sends what a stream expects. So each of its streams that fills its small
 // window gets an extra one from the reserves, and goes on expecting so many bytes.
@@ -20,7 +24,9 @@ type extraWindow struct {
 	lapse    *time.Timer // runs while size is not 0
 }
 
-func (t *Trunk) needsExtraWindows() bool { return !t.hasDialed() && !t.lender.wasAsked }
+func (t *Trunk) needsExtraWindows() bool {
+	return !t.hasDialed() && t.peerProtocol < protonum.Allowances
+}
 
 // widenLocked gives s an extra window of so many bytes, as far as the share of its trunk allows.
 func (s *Stream) widenLocked(size int) {

@@ -8,12 +8,13 @@ import (
 	"time"
 )
 
-// oldConn is the connection of a proxy that never asks for an allowance, like one of release 0.10.0.
+// oldConn is the connection of a proxy that has no protocol number and never asks for an allowance, like one of release 0.10.0.
 type oldConn struct{ net.Conn }
 
 func (c oldConn) Write(frames []byte) (int, error) {
 	for rest := frames; len(rest) > 0; {
 		h, _ := parseHeader(rest)
+		rest[headerSize-2] = 0
 		rest[headerSize-1] &^= byte(asks)
 		rest = rest[headerSize+int(h.size):]
 	}
@@ -27,7 +28,8 @@ func (p *pair) dialOld() *Trunk {
 		p.t.Fatal(err)
 	}
 	trunk, _ := newTrunk(connOf(oldConn{conn}), key{}, &p.near, nil)
-	trunk.begin()
+	trunk.greet()
+	trunk.main.start()
 	p.t.Cleanup(trunk.Wait)
 	p.t.Cleanup(trunk.Abort)
 	synctest.Wait()

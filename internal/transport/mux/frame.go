@@ -8,6 +8,9 @@ import (
 // A frame is a header and data. The numbers are big endian:
 //
 //	stream u32 | credit u32 | size u16 | allowance u8 | flags u8 | size bytes of data
+//
+// The first frame on the main lane has the protocol number of its sender in place of an allowance. Release 0.10.0 ignores that
+// byte, and sends 0.
 
 const (
 	headerSize = 12

@@ -35,7 +35,8 @@ func Dial(ctx context.Context, conn Conn, memory Memory) (*Stream, error) {
 		return nil, err
 	}
 	t, first := newTrunk(conn, k, memory, nil)
-	t.begin()
+	t.greet()
+	t.main.start()
 	return first, nil
 }
 
@@ -117,6 +118,7 @@ func (a *Acceptor) Serve(ctx context.Context, h Hello, memory, reserves Memory, 
 	}
 	t, first := newTrunk(h.conn, h.name.key, memory, accept)
 	t.lender.reserves = reserves
+	t.greet()
 	if !a.add(h.name, t) {
 		h.conn.Socket.Close()
 		return
@@ -124,7 +126,7 @@ func (a *Acceptor) Serve(ctx context.Context, h Hello, memory, reserves Memory, 
 	defer a.remove(h.name)
 	defer context.AfterFunc(ctx, t.Abort)()
 	h.answer()
-	t.begin()
+	t.main.start()
 	accept(first)
 	t.Wait()
 }

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/attunekv/attune/internal/transport/protonum"
 )
 
 type account struct {
@@ -490,7 +492,7 @@ func FuzzFrames(f *testing.F) {
 	f.Add(append(opening, frame(header{stream: 1, credit: 10, size: 3, flags: ends | lacksMemory})...), uint8(1))
 	f.Add(append(frame(header{size: 5000}), opening...), uint8(60))
 	f.Add(frame(header{flags: ends}), uint8(2))
-	f.Add(append(frame(header{flags: asks}), frame(header{size: 20_000, allowance: 1, flags: borrows})...), uint8(30))
+	f.Add(append(frame(header{allowance: uint8(protonum.Current), flags: asks}), frame(header{size: 20_000, allowance: 1, flags: borrows})...), uint8(30))
 	f.Add(append(opening, frame(header{stream: 1, credit: 1 << 31, size: 3, flags: expects})...), uint8(1))
 	f.Fuzz(func(t *testing.T, input []byte, repeats uint8) {
 		synctest.Test(t, func(t *testing.T) { receiveAll(t, bytes.Repeat(input, int(repeats)), echo) })

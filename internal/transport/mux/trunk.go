@@ -5,6 +5,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/internal/transport/protonum"
 )
 
 const (
@@ -41,6 +43,10 @@ type Trunk struct {
 	// These offer windows, as the last frames on the main lane have done.
 	offer, peerOffer flags
 
+	// The first frame on the main lane has the protocol number of its sender.
+	isGreeted    bool
+	peerProtocol protonum.Number
+
 	lender   lender   // only on the side that has accepted
 	borrower borrower // only on the side that has dialed
 }
@@ -56,17 +62,17 @@ func newTrunk(conn Conn, k key, memory Memory, accept func(*Stream)) (*Trunk, *S
 	return t, first
 }
 
-// begin starts the main lane. Its first frame tells the other side of the windows, or asks it for an allowance.
-func (t *Trunk) begin() {
+// greet queues the first frame, which has the protocol number. It also tells the other side of the windows, or asks it for an
+// allowance. It must be called before a lane starts.
+func (t *Trunk) greet() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var first header
+	first := header{allowance: uint8(protonum.Current)}
 	if t.hasDialed() {
 		first.flags = asks
 		t.peerOffer = lacksMemory // until the other side says more
 	}
 	t.main.addHeaderLocked(first)
-	t.main.start()
 }
 
 // termsLocked returns the flags for a frame on the main lane.
@@ -221,6 +227,10 @@ func (t *Trunk) deliver(from *lane, h header, data []byte) (opened *Stream, err 
 	t.arrived++
 	if from == t.main {
 		t.peerOffer = h.flags
+	}
+	if from == t.main && !t.isGreeted {
+		t.isGreeted, t.peerProtocol = true, protonum.Number(h.allowance)
+		h.allowance = 0
 	}
 	if t.err != nil {
 		return nil, t.err
