@@ -23,7 +23,7 @@ type Entry struct {
 	Record kvadapter.Handle
 }
 
-// EntrySize is the size of an Entry, in bytes.
+// EntrySize is the size of an Entry, in bytes. If it grew, the stored items of a full replica would exceed its memory limit.
 const EntrySize = int64(unsafe.Sizeof(Entry{}))
 
 // Overhead is the approximate memory of an entry with its share of the hash table, in bytes.

@@ -46,7 +46,7 @@ func (st *setting) pathsIn(value string) (paths []string) {
 }
 
 // pathWithComment returns the path that a setting names if its trailing comment is read as part of the path.
-// found reports whether there are data at that path. Earlier releases created such directories.
+// found reports whether there are data at that path. Such directories exist, and without them their controllers would start empty.
 func (st *setting) pathWithComment(value, withComment string) (path string, found bool) {
 	paths := st.pathsIn(withComment)
 	if len(paths) != 1 || slices.Contains(st.pathsIn(value), paths[0]) {
