@@ -64,7 +64,7 @@ func (n *Node) replaceOldFleet(spec string) error {
 
 // useOldFleet applies a value of warm-from, at the start or in a reload.
 func (n *Node) useOldFleet(ctx context.Context, spec string) error {
-	old, err := warmfrom.Open(ctx, n.env, spec, n.old.Load(), n.gate.Table().Root, n.shards.Serving)
+	old, err := warmfrom.Open(ctx, n.env, spec, n.old.Load(), n.gate.Table().Root, n.shards.Serving, n.admin.Scan)
 	if err != nil {
 		return err
 	}

@@ -65,14 +65,12 @@ func (o *Fleet) choosePhase(ctx context.Context, former *Fleet) (phase, error) {
 		}
 		return passing, nil
 	}
-	// Items that are older than the item at passedKey were hidden before this start, too.
-	passed := o.root.Replica.Peek(o.root.Key(passedKey), false)
-	goesOnPassing := o.hasPassed() && newest < passed.Version && o.hidden <= fewItems
+	goesOnPassing := o.hasPassed() && (o.hidden == 0 || o.hasHidden(newest))
 	switch {
 	case goesOnPassing && !peerWaits:
 		return passing, nil
 	case o.areStopped(ctx):
-		o.foundStopped = true
+		o.foundStopped.Store(true)
 		return waiting, nil
 	case o.hidden > 0, peerWaits:
 		return waiting, nil
@@ -87,11 +85,12 @@ func (o *Fleet) mayHide(former *Fleet) bool {
 		return false
 	}
 	hidesThem := former.Passes() && former.Namespace() == o.Namespace()
-	wereEmpty := former.foundStopped && former.list == o.list
+	wereEmpty := former.foundStopped.Load() && former.list == o.list
 	return hidesThem || wereEmpty
 }
 
-// countHidden sets o.hidden, and returns the newest version among the items that it has counted.
+// countHidden sets o.hidden, and returns the newest version among the items that it has counted. The local shards come first,
+// as they need no peer.
 func (o *Fleet) countHidden(ctx context.Context) (newest attune.Version) {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
@@ -102,6 +101,16 @@ func (o *Fleet) countHidden(ctx context.Context) (newest attune.Version) {
 			newest = max(newest, sh.Replica.Peek(key, false).Version)
 		}
 	}
+	if o.hidden > 0 || !o.env.Config.Sharded() {
+		return newest
+	}
+	_ = o.scanCluster(ctx, func(key []byte, it attune.Item) bool {
+		if o.fleet.Namespace.Contains(key) {
+			o.hidden++
+			newest = max(newest, it.Version)
+		}
+		return o.hidden <= fewItems
+	})
 	return newest
 }
 

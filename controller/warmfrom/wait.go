@@ -3,6 +3,7 @@ package warmfrom
 import (
 	"context"
 	"errors"
+	"hash/crc32"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,7 +25,8 @@ import (
 // A controller that starts with items of the move waits as well, until they are gone: older values would replace them.
 
 const (
-	// passedKey is the key of an item that shows that the cluster has passed commands, and has kept its data since.
+	// passedKey is the key of an item that shows that the cluster has passed commands, and has kept its data since. Each
+	// controller stores it when it begins to pass. Its flags are the result of Fleet.namespaceSum.
 	passedKey = shard.Reserved + "warm-from-passed"
 	// startAllowance is how long a controller that starts gives the old servers to start as well.
 	startAllowance = time.Second
@@ -45,7 +47,7 @@ func (o *Fleet) Waits() bool { return o != nil && o.waits }
 // whyItWaits returns the first warning of a controller that waits.
 func (o *Fleet) whyItWaits() string {
 	switch {
-	case o.foundStopped:
+	case o.foundStopped.Load():
 		return waitsForServers
 	case o.hidden > 0:
 		return servesSeparately
@@ -53,11 +55,20 @@ func (o *Fleet) whyItWaits() string {
 	return "commands are not passed to the servers of warm-from yet, as another controller waits: see its warning"
 }
 
-// notePassing stores the item at passedKey if it is missing. The next call makes up for a failure.
-func (o *Fleet) notePassing() {
-	if key := o.root.Key(passedKey); !o.root.Has(key, true) {
-		_, _ = o.write(o.ctx, o.root, []attune.Op{{Verb: attune.Set, Key: key}})
-	}
+// notePassing stores the item at passedKey, and reports whether that has succeeded.
+func (o *Fleet) notePassing() bool {
+	res, err := o.write(o.ctx, o.root, []attune.Op{{Verb: attune.Set, Key: o.root.Key(passedKey), Flags: o.namespaceSum()}})
+	return err == nil && res[0].Status == attune.Stored
+}
+
+// namespaceSum returns a checksum of the namespace of the move, which is 0 if there is none.
+func (o *Fleet) namespaceSum() uint32 { return crc32.ChecksumIEEE([]byte(o.Namespace())) }
+
+// hasHidden reports whether the items that countHidden has found were hidden before this start, too. newest is its result.
+func (o *Fleet) hasHidden(newest attune.Version) bool {
+	passed := o.root.Replica.Peek(o.root.Key(passedKey), false)
+	coversNamespace := passed.Flags == 0 || passed.Flags == o.namespaceSum()
+	return coversNamespace && newest < passed.Version && o.hidden <= fewItems
 }
 
 // hasPassed reports whether the cluster remembers a first phase.
@@ -89,7 +100,9 @@ func (o *Fleet) Wait(reopen func() error) {
 		}
 		if err := reopen(); err != nil && o.ctx.Err() == nil {
 			text := servesSeparately
-			if !errors.Is(err, errInUse) {
+			if errors.Is(err, errInUse) {
+				o.foundStopped.Store(false) // from now on, the servers get values that the cluster's writes do not replace
+			} else {
 				text = "the move with warm-from cannot begin: " + err.Error()
 			}
 			if *o.mistake.Swap(&text) != text {

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/lab/history"
+	"github.com/attunekv/attune/test/simcache"
 )
 
 const (
@@ -26,6 +28,13 @@ func (m move) startEmpty() {
 	for _, each := range m.machines {
 		m.wipe(each)
 	}
+	m.start(m.machines...)
+	m.await("all are ready", m.allReady)
+}
+
+// restartTogether stops all controllers, and starts them with their data.
+func (m move) restartTogether() {
+	m.must(m.stop(m.machines...))
 	m.start(m.machines...)
 	m.await("all are ready", m.allReady)
 }
@@ -84,9 +93,7 @@ func TestSimMoveGoesOnWhenTheOldServersStartLast(t *testing.T) {
 		m.old.Set("own", "unswitched")
 		time.Sleep(3 * time.Second)
 		m.wantPassed()
-		m.must(m.stop(m.machines...)) // the hidden item is no reason to stop passing
-		m.start(m.machines...)
-		m.await("all are ready", m.allReady)
+		m.restartTogether() // the hidden item is no reason to stop passing
 		m.wantPassed()
 		m.awaitHealthy()
 		m.takeOver(m.n(1), m.port)
@@ -158,6 +165,10 @@ func TestSimOldServersThatReturnHideNoCacheThatIsInUse(t *testing.T) {
 		m.want(m.at(2), "get k\r\n", "END")
 		m.requireWarned("commands are not passed to them", "n1", "n2", "n3")
 
+		m.doAll(m.n(1), history.Delete, items[900:], "") // the server has run meanwhile, so it may have older values of the rest
+		time.Sleep(35 * time.Second)
+		m.must(m.have(items[:20], "v"))
+
 		m.want(m.at(1), "flush_all\r\n", "OK")
 		time.Sleep(35 * time.Second)
 		m.wantPassed()
@@ -204,5 +215,54 @@ func TestSimWarmFromThatIsPutBackUndoesNoWrite(t *testing.T) {
 		time.Sleep(35 * time.Second)
 		m.wantPassed()
 		m.want(m.at(2), "get own\r\n", "outdated")
+	})
+}
+
+func TestSimWarmFromHidesNoItemInTheShardsOfPeers(t *testing.T) {
+	everyLevel(t, moveLevels, shape{controllers: 5, shards: 3, replicas: 3}, func(w *world) {
+		old := w.newServer(simcache.Options{})
+		old.Set("own", "outdated")
+		m := move{world: w, old: old, spec: "memcached://" + old.String(), port: clientPort}
+		m.want(m.at(1), "set own 0 0 7\r\ncurrent\r\n", "STORED")
+		m.removeProbes()
+		for _, each := range m.machines { // two of them lack the item
+			m.refuses(m.reloadWarmFrom(m.spec, each), inUseRefusal)
+		}
+		m.restartInTurn(m.machines...) // with the setting
+		time.Sleep(5 * time.Second)
+		m.must(m.have([]string{"own"}, "current"))
+	})
+}
+
+// The item is newer than the first time that the cluster has passed commands.
+func TestSimRestartUncoversNoHiddenItem(t *testing.T) {
+	movingAt(t, []int{shopPort}, moveLevels, func(m move) {
+		m.begin()
+		time.Sleep(3 * time.Second)
+		m.must(m.reloadWarmFrom("", m.machines...))
+		m.wantOwnItems("1")
+		m.old.Kill()
+		m.must(m.reloadWarmFrom(m.spec))
+		m.restartTogether()
+		m.old.Restart()
+		m.old.Set("own", "unswitched")
+		time.Sleep(5 * time.Second)
+		m.wantPassed()
+
+		m.restartTogether()
+		m.wantPassed()
+		m.want(m.at(2), "get own\r\n", "unswitched")
+	})
+}
+
+func TestSimMoveOfAnotherNamespaceIsNoReasonToHideItems(t *testing.T) {
+	movingAt(t, []int{shopPort}, moveLevels, func(m move) {
+		m.old.Set("own", "outdated")
+		m.want(m.at(1), "set own 0 0 7\r\ncurrent\r\n", "STORED")
+		m.must(m.reloadWarmFrom("memcached://"+m.newServer(simcache.Options{}).String()+"?namespace=blog", m.machines...))
+		time.Sleep(3 * time.Second)
+		m.must(m.reloadWarmFrom(m.spec))
+		m.restartTogether()
+		m.want(m.at(2), "get own\r\n", "current")
 	})
 }
