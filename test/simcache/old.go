@@ -42,11 +42,14 @@ func (c *session) asOldServerLocked(command, key string, words []string, value [
 	case flags['M'] == "E" && it != nil:
 		return "NS"
 	}
-	c.setLocked(&item{key: key, value: value, flags: uint32(number(flags['F'])), expires: expiry(number(flags['T']))})
+	c.setLocked(&item{key: key, value: value, flags: uint32(number(flags['F'])), expires: c.server.options.expiry(flags['T'])})
 	return "HD"
 }
 
 func (c *session) metaGet(it *item, flags map[byte]string) string {
+	if exptime, retimes := flags['T']; retimes {
+		it.expires = c.server.options.expiry(exptime)
+	}
 	now, ttl := time.Now().Unix(), int64(-1)
 	if it.expires != 0 {
 		ttl = it.expires - now

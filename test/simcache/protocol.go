@@ -118,7 +118,7 @@ func (c *session) executeLocked(command string, args []string, value []byte) str
 		return c.server.options.respell(c.metaLocked(command, args, value))
 	case command == "gats" && len(args) == 2:
 		if it := c.find(args[1]); it != nil {
-			it.expires = expiry(number(args[0]))
+			it.expires = c.server.options.expiry(args[0])
 		}
 		return c.getLocked(args[1:], true)
 	case command == "get", command == "gets":
@@ -130,7 +130,7 @@ func (c *session) executeLocked(command string, args []string, value []byte) str
 	case command == "cas" && c.find(args[0]).cas != number(args[4]):
 		return "EXISTS"
 	case value != nil:
-		return c.setLocked(&item{key: args[0], value: value, flags: uint32(number(args[1])), expires: expiry(number(args[2]))})
+		return c.setLocked(&item{key: args[0], value: value, flags: uint32(number(args[1])), expires: c.server.options.expiry(args[2])})
 	case command == "delete" && len(args) == 1:
 		c.server.total.Deletes++
 		if c.find(args[0]) == nil {
@@ -143,7 +143,7 @@ func (c *session) executeLocked(command string, args []string, value []byte) str
 		if it == nil {
 			return "NOT_FOUND"
 		}
-		it.expires = expiry(number(args[1]))
+		it.expires = c.server.options.expiry(args[1])
 		return "TOUCHED"
 	case command == "slabs" && c.server.options.NoModern:
 		return "CLIENT_ERROR slab reassignment disabled"

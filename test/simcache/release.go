@@ -54,6 +54,14 @@ func (o *Options) respell(response string) string {
 	return response
 }
 
+// expiry returns when an item with some exptime expires, as item.expires. Before 1.6.47, only the lower 32 bits count.
+func (o *Options) expiry(exptime string) int64 {
+	if o.before(47) {
+		return expiry(int64(int32(number(exptime))))
+	}
+	return expiry(number(exptime))
+}
+
 // casOfDelete returns the cas with which an md compares that of the item.
 func (o *Options) casOfDelete(word string) string {
 	if o.before(13) {

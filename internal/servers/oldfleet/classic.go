@@ -27,12 +27,12 @@ func (r *Request) isClassic() bool {
 }
 
 // appendClassic appends the command of a request for which isClassic is true.
-func (r *Request) appendClassic(dst []byte) []byte {
+func (r *Request) appendClassic(dst []byte, v release) []byte {
 	switch op := r.Op; {
 	case op.Verb == attune.Touch && r.Dialect == Text:
-		return fmt.Appendf(dst, "touch %s %d\r\n", r.Key, op.Exptime)
+		return fmt.Appendf(dst, "touch %s %d\r\n", r.Key, v.exptime(op.Exptime))
 	case op.Verb == attune.Touch, op.Mode.Has(attune.Retime): // the response to a binary touch has flags and cas
-		return fmt.Appendf(dst, "gats %d %s\r\n", op.Exptime, r.Key)
+		return fmt.Appendf(dst, "gats %d %s\r\n", v.exptime(op.Exptime), r.Key)
 	}
 	return fmt.Appendf(dst, "gets %s\r\n", r.Key)
 }

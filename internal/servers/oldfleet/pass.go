@@ -47,7 +47,7 @@ func (r *Request) appendPass(dst []byte, v release) []byte {
 	removesByCAS := op.Verb == attune.Delete && op.Mode&(attune.IfCAS|attune.Invalidate|attune.Clear) == attune.IfCAS && op.Compare != 0
 	switch {
 	case r.isClassic():
-		return r.appendClassic(dst)
+		return r.appendClassic(dst, v)
 	case removesByCAS && v < firstWithDeleteByCAS: // an item that has expired takes its place, with the same responses
 		op = &attune.Op{Verb: attune.Set, Mode: attune.IfCAS, Compare: op.Compare, Exptime: -1}
 	}
@@ -90,10 +90,10 @@ func appendOp(dst, key []byte, op *attune.Op, v release) []byte {
 		add(true, " t f c s h l")
 		add(mode.Has(attune.WantValue), " v")
 		add(mode.Has(attune.NoBump), " u")
-		add(mode.Has(attune.Recache), " R%d", op.RecacheTTL)
+		add(mode.Has(attune.Recache), " R%d", v.exptime(op.RecacheTTL))
 	case "ms ":
 		modes := [...]byte{attune.Set: 'S', attune.Add: 'E', attune.Replace: 'R', attune.Append: 'A', attune.Prepend: 'P'}
-		add(true, "%s%d c s F%d T%d M%c", v.sizePrefix(), len(op.Value), op.Flags, op.Exptime, modes[op.Verb])
+		add(true, "%s%d c s F%d T%d M%c", v.sizePrefix(), len(op.Value), op.Flags, v.exptime(op.Exptime), modes[op.Verb])
 	case "md ":
 		add(mode.Has(attune.Clear), " x F%d", op.Flags)
 	case "ma ":
@@ -105,8 +105,8 @@ func appendOp(dst, key []byte, op *attune.Op, v release) []byte {
 	add(mode.Has(attune.IfCAS) && op.Verb != attune.Add && compares, " C%d", op.Compare)
 	add(mode.Has(attune.ChooseCAS), " E%d", op.CAS)
 	add(mode.Has(attune.Invalidate), " I")
-	add(mode.Has(attune.Retime) && name != "ms ", " T%d", op.Exptime)
-	add(mode.Has(attune.Vivify), " N%d", op.VivifyTTL)
+	add(mode.Has(attune.Retime) && name != "ms ", " T%d", v.exptime(op.Exptime))
+	add(mode.Has(attune.Vivify), " N%d", v.exptime(op.VivifyTTL))
 	add(encoded, " b")
 	if name == "ms " {
 		dst = append(append(dst, "\r\n"...), op.Value...)

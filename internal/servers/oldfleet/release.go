@@ -25,6 +25,8 @@ const (
 	firstWithBase64 release = 1_006_010
 	// Before, md compares the cas of the item with 0, whatever its flag C says.
 	firstWithDeleteByCAS release = 1_006_013
+	// Before, a time has 32 bits and a sign, so one after January 2038 is in the past.
+	firstAfter2038 release = 1_006_047
 	// otherServer stands for a version that is not one of memcached. Such a server is expected to follow the latest release.
 	otherServer release = math.MaxInt32
 )
@@ -34,6 +36,9 @@ func (v release) String() string { return fmt.Sprintf("%d.%d.%d", v/1_000_000, v
 // ErrTooOld is the error of all requests to a memcached before 1.6. They are not sent.
 var ErrTooOld = errors.New("1.6 or newer is required")
 
+// dragonfly is the version of all releases of Dragonfly. Its meta commands have the latest syntax, and not that of 1.6.0.
+const dragonfly = "1.6.0 DF"
+
 // parseRelease parses the response to the command version.
 func parseRelease(line string) (release, error) {
 	version, ok := strings.CutPrefix(line, "VERSION ")
@@ -41,7 +46,7 @@ func parseRelease(line string) (release, error) {
 		return unknownRelease, fmt.Errorf("unexpected response %.80q", line)
 	}
 	var minor, patch uint8
-	if _, err := fmt.Sscanf(version, "1.%d.%d", &minor, &patch); err != nil {
+	if _, err := fmt.Sscanf(version, "1.%d.%d", &minor, &patch); err != nil || version == dragonfly {
 		return otherServer, nil
 	}
 	return 1_000_000 + release(minor)*1000 + release(patch), nil
@@ -93,6 +98,14 @@ func (v release) admit(r *Request) (ok bool, err error) {
 	}
 	err = cmp.Or(tooOld, badKey)
 	return err == nil, err
+}
+
+// exptime returns the exptime nearest to t that the release understands.
+func (v release) exptime(t int64) int64 {
+	if v < firstAfter2038 {
+		return min(max(t, math.MinInt32), math.MaxInt32)
+	}
+	return t
 }
 
 // sizePrefix returns what stands between the key of an ms and the size of its value.

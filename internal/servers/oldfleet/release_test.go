@@ -3,9 +3,11 @@ package oldfleet
 import (
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/test/simcache"
@@ -53,6 +55,7 @@ func TestParseRelease(t *testing.T) {
 		"VERSION 1.6.9":                   1_006_009,
 		"VERSION 1.5.22 Ubuntu":           1_005_022,
 		"VERSION 1.6.13-5-g1234":          1_006_013,
+		"VERSION 1.6.0 DF":                otherServer,
 		"VERSION 2.0.0":                   otherServer,
 		"VERSION UNKNOWN":                 otherServer,
 		"ERROR Too many open connections": unknownRelease,
@@ -99,6 +102,32 @@ func TestEveryReleaseDeletesByCAS(t *testing.T) {
 		s.wantStatus(t, "k", remove(cas+1), attune.Exists)
 		s.wantStatus(t, "k", remove(cas), attune.Deleted)
 		s.wantStatus(t, "k", remove(cas), attune.NotFound)
+	})
+}
+
+func TestEveryReleaseKeepsAnItemThatExpiresAfter2038(t *testing.T) {
+	const late = math.MaxInt32 + 1000
+	eachRelease(t, func(t *testing.T, o simcache.Options) {
+		f, old := imitate(t, o)
+		s := f.Servers[0]
+		want := int64(math.MaxInt32)
+		if o.Release == "1.6.47" {
+			want = late
+		}
+		for name, r := range map[string]Request{
+			"export":     {Verb: Set, Item: Item{TTL: late}},
+			"set":        {Verb: Pass, Op: &attune.Op{Verb: attune.Set, Exptime: late}},
+			"touch":      {Verb: Pass, Op: &attune.Op{Verb: attune.Touch, Exptime: late}, Dialect: Text},
+			"gat":        {Verb: Pass, Op: &attune.Op{Verb: attune.Get, Mode: attune.Retime, Exptime: late}, Dialect: Text},
+			"meta touch": {Verb: Pass, Op: &attune.Op{Verb: attune.Touch, Exptime: late}},
+		} {
+			old[0].Set("k", "v")
+			r.Server, r.Key = s, []byte("k")
+			Do([]Request{r})
+			if got := s.do(Get, "k", Item{}); !got.Found || time.Now().Unix()+got.Item.TTL != want {
+				t.Errorf("after %s: found=%v, with a ttl of %d", name, got.Found, got.Item.TTL)
+			}
+		}
 	})
 }
 

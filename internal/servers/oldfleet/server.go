@@ -439,7 +439,7 @@ func (r *Request) append(dst []byte, v release) []byte {
 	if r.Verb == Set {
 		dst = strconv.AppendInt(append(dst, v.sizePrefix()...), int64(len(r.Item.Value)), 10)
 		dst = strconv.AppendUint(append(dst, " F"...), uint64(r.Item.Flags), 10)
-		dst = strconv.AppendInt(append(dst, " T"...), r.Item.TTL, 10)
+		dst = strconv.AppendInt(append(dst, " T"...), v.exptime(r.Item.TTL), 10)
 	}
 	if encoded {
 		dst = append(dst, " b"...)

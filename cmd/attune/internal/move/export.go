@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"net/url"
 	"strings"
 	"sync"
@@ -212,7 +211,7 @@ func (e *exporter) copy(ctx context.Context, from io.Reader) error {
 		if rec.Expires != 0 {
 			ttl = (in.Header.Left(&rec, time.Now().UnixMilli()) + 999) / 1000
 			if ttl > longestTTL {
-				ttl = min(time.Now().Unix()+ttl, math.MaxInt32)
+				ttl += time.Now().Unix()
 			}
 		}
 		expired, neverFilled := rec.Expires != 0 && ttl <= 0, rec.Leased && len(rec.Value) == 0
