@@ -270,6 +270,9 @@ func (u *Users) Attempt(name, password []byte) Attempt {
 // Quick checks a password without bcrypt, in microseconds. If the result is not certain, sure
 // is false: call Slow.
 func (u *Users) Quick(name, password []byte) (user *User, sure bool) {
+	if len(password) == 0 || password[0] == 0 { // a hash may be that of an empty password, which bcrypt cannot tell from NUL bytes
+		return nil, true
+	}
 	l, sum := u.now.Load(), u.sum(password)
 	all := l.named(name)
 	sure = len(all) > 0 || l.hashed == nil

@@ -49,7 +49,7 @@ func TestPasswords(t *testing.T) {
 		{"new", "wrong", false, false},
 		{"new", "wrong", false, false}, // not cached
 		{"none", "secret", false, false},
-		{"", "", false, false},
+		{"", "", true, false},
 	} {
 		quick, sure := u.Quick([]byte(c.name), []byte(c.password))
 		if sure != c.sure || (sure && (quick != nil) != c.ok) {
@@ -61,6 +61,16 @@ func TestPasswords(t *testing.T) {
 	}
 	if next := u.Slow([]byte("new"), []byte("next")); !next.ReadOnly {
 		t.Error("the second line of a user has the rights of the first one")
+	}
+}
+
+// htpasswd hashes an empty password, as from a variable that is not set.
+func TestEmptyPasswordIsNeverRight(t *testing.T) {
+	u, _ := open(t, hashed(t, "shop", "", ""))
+	for _, password := range []string{"", "\x00", strings.Repeat("\x00", 72) + "x"} {
+		if u.Slow([]byte("shop"), []byte(password)) != nil {
+			t.Errorf("the password %q logs in", password)
+		}
 	}
 }
 
