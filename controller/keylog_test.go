@@ -196,3 +196,20 @@ func TestWatchOutlastsTheInputOfItsClient(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusedWatchEndsWithTheInputOfItsClient(t *testing.T) {
+	t.Parallel()
+	n := start(t, testConfig(t))
+	for range 20 {
+		dial(t, n).ask("watch\r\n", "OK\r\n")
+	}
+	for _, addr := range []string{n.Addrs()[0], StartProxy(t, attuneproxy.Options{}, n.Addrs()[0])} {
+		watcher := dialAddr(t, addr)
+		watcher.send("get k\r\nwatch\r\n")
+		if err := watcher.Conn.(*net.TCPConn).CloseWrite(); err != nil {
+			t.Fatal(err)
+		}
+		watcher.want("END\r\nWATCHER_TOO_MANY log watcher limit reached\r\n")
+		watcher.end()
+	}
+}

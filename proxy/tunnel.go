@@ -60,10 +60,15 @@ func (s *session) tunnel() {
 // passResponses copies from a tunnel to the client, until either ends. inputEnded is closed at the end of the client's input. Only a
 // watch outlasts that by more than lastResponses, and it does so as at a controller.
 func (s *session) passResponses(l *link, inputEnded <-chan struct{}) {
-	isWatch, wasTold, endsLine := s.request.Kind == protocol.Watch, false, true
+	isWatch := s.request.Kind == protocol.Watch
+	var hasBegun, endsLine, wasTold bool
 	for buf := make([]byte, ownBuffer/2); !s.out.broken; {
 		n, err := l.conn.Read(buf)
 		s.out.add(buf[:n])
+		if n > 0 && !hasBegun {
+			hasBegun = true
+			isWatch = isWatch && buf[0] == 'O' // no refusal begins as OK does
+		}
 		if n > 0 {
 			endsLine = buf[n-1] == '\n'
 		}
