@@ -69,6 +69,22 @@ func TestOneFileForAllMachines(t *testing.T) {
 	want(3, "get greeting", "hello")
 }
 
+// A new controller gets a copy of the file of a running one.
+func TestLinesOfAnApplicationFitAnyMachine(t *testing.T) {
+	t.Parallel()
+	s := newStage(t)
+	s.run(t, "attune certs 10.0.0.4\n")
+	block := markedBlock(t, "docs/topics/add-application.md", "its namespace")
+	_, listen, _ := strings.Cut(block, "listen = ")
+	listen, _, _ = strings.Cut(listen, "\n")
+	listen = strings.NewReplacer(":8000", ":0", ":8001", ":0", "10.0.0.", "192.0.2.").Replace(listen) // no machine has these addresses
+	p := startServe(t, "--name", s.net+"4", "--tls-dir", s.dir+"/certs", "--listen", listen)
+	attunetest.Eventually(t, "the controller is ready", func() bool {
+		_, _, code := run(t, "", "ready", "--admin", p.admin, "--tls-ca", s.dir+"/certs/ca.crt")
+		return code == 0
+	})
+}
+
 func TestMemoryLimitAboveTheMachineGetsAWarning(t *testing.T) {
 	t.Parallel()
 	for limit, warns := range map[string]bool{"2048GiB": limits.MachineMemory() <= 2048<<30, "64MiB": false} {
