@@ -242,9 +242,13 @@ func install(t *testing.T, deb, files string) {
 	want("systemctl stop attune-proxy 2>/dev/null; attune get greeting -s 127.0.0.1:11211", "hello")
 	want("ls /var/lib/attune-proxy", "lock")
 
-	// A mistake makes systemd give up the proxy, and its socket with it. Both return.
+	// A mistake makes systemd give up the proxy, and its socket with it. Both return. A busy machine would never reach the unit's own limit.
+	const overrides = "/run/systemd/system/attune-proxy.service.d"
+	run("install -d " + overrides + `; printf '[Unit]\nStartLimitIntervalSec=1h\nStartLimitBurst=10\n' >` + overrides + "/limit.conf; systemctl daemon-reload")
 	run("echo max-conns = many >>/etc/attune/proxy.ini; systemctl restart attune-proxy || :")
 	run("until systemctl -q is-failed attune-proxy.socket || [ $((i+=1)) = 60 ]; do attune get greeting -s 127.0.0.1:11211 2>/dev/null || sleep 1; done")
+	want("systemctl is-failed attune-proxy.socket", "failed")
+	run("rm -r " + overrides + "; systemctl daemon-reload")
 	run("sed -i '$d' /etc/attune/proxy.ini; systemctl reset-failed attune-proxy; systemctl restart attune-proxy")
 	want("systemctl is-active attune-proxy.socket; attune get greeting -s 127.0.0.1:11211", "active\nhello")
 
