@@ -14,8 +14,9 @@ const (
 	mostFitPrefix = 64
 )
 
-// Fit returns the hashing over the servers of h that explains most of their keys, or nil if none explains nine in ten.
-// keys[i] are keys that server i holds. It tries each hash with the prefix of h, and with each prefix that all keys share.
+// Fit returns the hashing over the servers of h that explains most of their keys, or nil if none explains nine in ten,
+// and more than h does. keys[i] are keys that server i holds. It tries each hash with the prefix of h, and with each prefix
+// that all keys share.
 func (h *Hashing) Fit(keys [][][]byte) *Hashing {
 	var sample [][][]byte
 	holders := 0
@@ -36,7 +37,7 @@ func (h *Hashing) Fit(keys [][][]byte) *Hashing {
 		}
 	}
 	var best *Hashing
-	fewest := len(all)/10 + 1
+	fewest := h.misplaced(sample, len(all)/10+1)
 	for _, prefix := range append([]string{h.Prefix}, sharedPrefixes(all)...) {
 		for _, c := range candidates {
 			c.Prefix = prefix // the ring does not depend on it

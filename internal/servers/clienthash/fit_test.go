@@ -27,6 +27,7 @@ func TestFitNamesTheHashThatHasPlacedTheKeys(t *testing.T) {
 	}
 	for name, pick := range map[string]func([]byte) int{
 		"an unknown hash": func(key []byte) int { return int(murmur3(key) % 3) },
+		"the hash in use": wrong.Pick,
 		"one server":      func([]byte) int { return 2 },
 	} {
 		if got := wrong.Fit(place(400, pick)); got != nil {
