@@ -65,7 +65,9 @@ func (o *Fleet) choosePhase(ctx context.Context, former *Fleet) (phase, error) {
 		}
 		return passing, nil
 	}
-	goesOnPassing := o.hasPassed() && (o.hidden == 0 || o.hasHidden(newest))
+	passed := o.root.Replica.Peek(o.root.Key(passedKey), false)
+	hidesNothingNew := o.hidden == 0 || (o.hidden <= fewItems && wereHidden(passed, o.Namespace(), newest))
+	goesOnPassing := o.hasPassed() && hidesNothingNew
 	switch {
 	case goesOnPassing && !peerWaits:
 		return passing, nil

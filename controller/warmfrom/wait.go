@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/servers/oldfleet"
 )
@@ -26,7 +27,7 @@ import (
 
 const (
 	// passedKey is the key of an item that shows that the cluster has passed commands, and has kept its data since. Each
-	// controller stores it when it begins to pass. Its flags are the result of Fleet.namespaceSum.
+	// controller stores it when it begins to pass. Its flags are the result of passedFlags.
 	passedKey = shard.Reserved + "warm-from-passed"
 	// startAllowance is how long a controller that starts gives the old servers to start as well.
 	startAllowance = time.Second
@@ -57,18 +58,21 @@ func (o *Fleet) whyItWaits() string {
 
 // notePassing stores the item at passedKey, and reports whether that has succeeded.
 func (o *Fleet) notePassing() bool {
-	res, err := o.write(o.ctx, o.root, []attune.Op{{Verb: attune.Set, Key: o.root.Key(passedKey), Flags: o.namespaceSum()}})
+	res, err := o.write(o.ctx, o.root, []attune.Op{{Verb: attune.Set, Key: o.root.Key(passedKey), Flags: passedFlags(o.Namespace())}})
 	return err == nil && res[0].Status == attune.Stored
 }
 
-// namespaceSum returns a checksum of the namespace of the move, which is 0 if there is none.
-func (o *Fleet) namespaceSum() uint32 { return crc32.ChecksumIEEE([]byte(o.Namespace())) }
+// passedFlags returns a checksum of the namespace of a move. It is never 0.
+func passedFlags(move namespace.Prefix) uint32 { return max(crc32.ChecksumIEEE([]byte(move)), 1) }
 
-// hasHidden reports whether the items that countHidden has found were hidden before this start, too. newest is its result.
-func (o *Fleet) hasHidden(newest attune.Version) bool {
-	passed := o.root.Replica.Peek(o.root.Key(passedKey), false)
-	coversNamespace := passed.Flags == 0 || passed.Flags == o.namespaceSum()
-	return coversNamespace && newest < passed.Version && o.hidden <= fewItems
+// wereHidden reports whether passed, the item at passedKey, shows that the items of a move were hidden before this start, too.
+// newest is the newest of their versions.
+func wereHidden(passed attune.Item, move namespace.Prefix, newest attune.Version) bool {
+	if passed.Flags == 0 { // release 0.10.0 has stored it, only once, and so perhaps for an earlier move
+		return true
+	}
+	coversMove := passed.Flags == passedFlags("") || passed.Flags == passedFlags(move)
+	return coversMove && newest < passed.Version
 }
 
 // hasPassed reports whether the cluster remembers a first phase.
