@@ -278,3 +278,24 @@ func TestSimUncountedDowntimeExpiresNothingEarlyLater(t *testing.T) {
 		w.expireAt(long, end)
 	})
 }
+
+// While their disks hang, the followers leave the last heartbeats of their leader unread. One of them then takes its place.
+func TestSimLateHeartbeatsDelayNoExpiry(t *testing.T) {
+	everyLevel(t, orderedLevels, shape{controllers: 3, durable: true}, func(w *world) {
+		leader := w.leader(w.machines...)
+		followers := w.except(leader)
+		end := time.Now().Add(time.Minute)
+		long := w.tokens("long", time.Minute)
+		for _, m := range followers {
+			w.hangDisk(m)
+		}
+		w.say(leader, "set k 0 0 1\r\nv\r\n", "SERVER_ERROR timed out; the outcome is unknown\r\n")
+		w.kill(leader)
+		time.Sleep(12 * time.Second)
+		for _, m := range followers {
+			w.mendDisk(m)
+		}
+		w.await("both are ready", w.allReady)
+		w.expireAt(long, end)
+	})
+}

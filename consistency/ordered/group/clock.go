@@ -12,20 +12,38 @@ type logClock struct {
 	term uint64
 	// heardIn is the term of the newest heartbeat with a time; 0 if there is none.
 	heardIn uint64
+	behind  timesBehind
 }
 
-// rebase is how long the clock keeps an anchor, in milliseconds. Within that time, the entry that arrived with the
-// least delay sets the clock. After that time, clock drift between machines begins to matter.
+// timesBehind describes the leader's times that have arrived since the clock was last set, all of which were behind it.
+type timesBehind struct {
+	any    bool
+	since  int64 // the monotonic time of the first one
+	origin int64 // the one with the least delay, as the time at monotonic time 0
+}
+
+// rebase is for how many milliseconds the leader's times must stay behind the clock before they set it back. The cause is
+// then that the clocks of the machines drift apart. Before, it may be a delay: after a pause or a stalled disk, a member
+// reads old messages in one burst. If it took their time and became the leader, all items would expire late.
 const rebase = 10_000
 
 func (c *logClock) now(mono int64) int64 { return c.time + mono - c.mono }
 
-func (c *logClock) set(time, mono int64) { c.time, c.mono = time, mono }
+func (c *logClock) set(time, mono int64) { c.time, c.mono, c.behind = time, mono, timesBehind{} }
 
-// observe anchors the clock to the time of a leader's entry, if that time is ahead or the anchor is too old.
+// observe adjusts the clock to a time of the leader: at once if that is ahead, and otherwise after rebase.
 func (c *logClock) observe(time, mono int64) {
-	if time > c.now(mono) || mono-c.mono > rebase {
+	if time >= c.now(mono) {
 		c.set(time, mono)
+		return
+	}
+	b := &c.behind
+	if !b.any {
+		*b = timesBehind{any: true, since: mono, origin: time - mono}
+	}
+	b.origin = max(b.origin, time-mono)
+	if mono-b.since > rebase {
+		c.set(b.origin+mono, mono)
 	}
 }
 

@@ -2,22 +2,30 @@ package group
 
 import "testing"
 
-// Between entries the log clock advances by the local clock. Within some seconds, the entry with
-// the lowest delay sets it; after that the next entry does, or clocks of different rates would
-// drift apart.
+// Between the leader's times, the log clock advances by the local clock. Times that are behind set it back only if they stay
+// so, or clocks of different rates would drift apart.
 func TestLogClock(t *testing.T) {
+	const origin = 1_000_000
 	var c logClock
-	for i, step := range []struct{ time, mono, at, want int64 }{
-		{1_000_000, 500, 500, 1_000_000},
-		{1_000_000, 500, 700, 1_000_200},
-		{1_000_100, 800, 800, 1_000_300},                                          // delayed
-		{1_000_400, 810, 810, 1_000_400},                                          // faster than all before
-		{1_000_400, 810 + rebase, 810 + rebase, 1_000_400 + rebase},               // not later than rebase
-		{1_000_400 + rebase - 50, 811 + rebase, 811 + rebase, 1_000_350 + rebase}, // later
+	for _, step := range []struct {
+		name             string
+		mono, late, want int64 // late and want are by how much the leader's time and then the clock are behind origin+mono
+	}{
+		{"the first time", 500, 30, 30},
+		{"a delayed one", 800, 200, 30},
+		{"one that is faster than all before", 810, 0, 0},
+		{"the first of a burst after a pause", 3 * rebase, 2 * rebase, 0},
+		{"the last of that burst", 3*rebase + 1, 2*rebase - 300, 0},
+		{"one after that pause", 3*rebase + 100, 0, 0},
+		{"the first of a slower clock", 4 * rebase, 60, 0},
+		{"the next, with less delay", 4*rebase + 100, 50, 0},
+		{"the last within rebase", 5 * rebase, 70, 0},
+		{"one after another pause", 7 * rebase, 2 * rebase, 50},
 	} {
-		c.observe(step.time, step.mono)
-		if got := c.now(step.at); got != step.want {
-			t.Errorf("step %d: %d, want %d", i, got, step.want)
+		c.observe(origin+step.mono-step.late, step.mono)
+		at := step.mono + 200
+		if got := origin + at - c.now(at); got != step.want {
+			t.Errorf("%s: the clock is %d ms behind, want %d", step.name, got, step.want)
 		}
 	}
 }
