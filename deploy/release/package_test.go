@@ -214,7 +214,7 @@ func install(t *testing.T, deb, files string) {
 	step := func(mark string) string {
 		return alone.Replace(blockOf(t, "docs/guide/install.md", "<!-- "+mark+" -->"))
 	}
-	run("cat /etc/attune/config.ini >/shipped; cat >>/etc/attune/config.ini <<END\n" + step("the file of all machines") + "END")
+	run("cat /etc/attune/config.ini >/shipped; cat >>/etc/attune/config.ini <<END\n" + step("the file of all machines") + "expect = 1\nEND")
 	if shown := run(step("the secrets") + step("on each machine")); !strings.Contains(shown, "tls:127.0.0.7:8000") {
 		t.Errorf("attune show prints\n%s", shown)
 	}
@@ -240,7 +240,7 @@ func install(t *testing.T, deb, files string) {
 	want("echo max-conns = many >>/etc/attune/proxy.ini; systemctl reload attune-proxy 2>/dev/null || echo failed; sed -i '$d' /etc/attune/proxy.ini", "failed")
 	want("systemctl kill -s KILL attune-proxy; attune get greeting -s 127.0.0.1:11211", "hello")
 	want("systemctl stop attune-proxy 2>/dev/null; attune get greeting -s 127.0.0.1:11211", "hello")
-	want("ls /var/lib/attune-proxy", "lock")
+	want("cd /var/lib/attune-proxy; ls lock shop/lock", "lock\nshop/lock")
 
 	// A mistake makes systemd give up the proxy, and its socket with it. Both return. A busy machine would never reach the unit's own limit.
 	const overrides = "/run/systemd/system/attune-proxy.service.d"
