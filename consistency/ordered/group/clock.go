@@ -47,6 +47,22 @@ func (c *logClock) observe(time, mono int64) {
 	}
 }
 
+// keepAfter advances the clock to time, and keeps settle from going back before it.
+func (c *logClock) keepAfter(time, mono int64) {
+	if time > c.now(mono) {
+		c.set(time, mono)
+	}
+	c.behind.origin = max(c.behind.origin, time-mono)
+}
+
+// settle sets the clock back to the leader's times before rebase has passed, but only as far as another member's reading
+// confirms that they were not merely late.
+func (c *logClock) settle(reading, mono int64) {
+	if c.behind.any {
+		c.set(max(c.behind.origin+mono, reading), mono)
+	}
+}
+
 // followEntry adjusts the clock to an entry of the given term, which has a time and has just been applied.
 func (c *Core) followEntry(term uint64) {
 	// An entry of a former leader may have waited long for its commit, so it must not set the clock back.

@@ -29,3 +29,25 @@ func TestLogClock(t *testing.T) {
 		}
 	}
 }
+
+// The clock is at 9000, and the leader's last time was 5000 behind it.
+func TestLogClockSettles(t *testing.T) {
+	for _, tc := range []struct {
+		name                string
+		vote, reading, want int64
+	}{
+		{"the leader's time was late", 3000, 9000, 9000},
+		{"the leader's clock is behind", 3000, 4000, 4000},
+		{"a voter's clock is even further behind", 1000, 1000, 4000},
+		{"a voter's replica has a later time", 6000, 4000, 6000},
+	} {
+		var c logClock
+		c.set(9000, 100)
+		c.observe(4000, 100)
+		c.keepAfter(tc.vote, 100)
+		c.settle(tc.reading, 100)
+		if got := c.now(100); got != tc.want {
+			t.Errorf("%s: the clock is at %d, want %d", tc.name, got, tc.want)
+		}
+	}
+}

@@ -91,7 +91,7 @@ func (c *Core) addReading(reading int64) {
 	}
 }
 
-// countDowntime advances the clock of a member that has just been elected to the earliest reading of its quorum.
+// countDowntime adjusts the clock of a member that has just been elected to the earliest reading of its quorum.
 func (c *Core) countDowntime() {
 	d := &c.downtime
 	c.addReading(c.reading())
@@ -101,4 +101,6 @@ func (c *Core) countDowntime() {
 		c.clock.set(agreed, c.mono())
 		c.cfg.Log.Info("advanced the clock of the log by the downtime", zap.Duration("by", time.Duration(lost)*time.Millisecond))
 	}
+	// If a quorum was suspended and this member was not, it is ahead of the times with which the newest items were stored.
+	c.clock.settle(agreed, c.mono())
 }

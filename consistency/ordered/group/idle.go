@@ -71,8 +71,8 @@ func (c *Core) noteTime(m *pb.Message) {
 	switch {
 	case m.GetType() == pb.MsgHeartbeatResp && protonum.Number(m.GetIndex()) < protonum.IdleTime:
 		c.idling.olderUntil = c.now + olderPeerFor
-	case isGrantedVote(m) && m.GetTerm() == c.term && int64(m.GetIndex()) > c.leaderTime():
-		c.clock.set(int64(m.GetIndex()), c.mono())
+	case isGrantedVote(m) && m.GetTerm() == c.term:
+		c.clock.keepAfter(int64(m.GetIndex()), c.mono())
 	case m.GetType() != pb.MsgHeartbeat || m.Index == nil:
 	case m.GetTerm() >= max(c.term, c.clock.heardIn):
 		now := int64(m.GetIndex())
