@@ -25,7 +25,7 @@ type timesBehind struct {
 // rebase is for how many milliseconds the leader's times must stay behind the clock before they set it back. The cause is
 // then that the clocks of the machines drift apart. Before, it may be a delay: after a pause or a stalled disk, a member
 // reads old messages in one burst. If it took their time and became the leader, all items would expire late.
-const rebase = 10_000
+const rebase = 5000
 
 func (c *logClock) now(mono int64) int64 { return c.time + mono - c.mono }
 
