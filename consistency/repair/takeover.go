@@ -3,12 +3,19 @@ package repair
 import (
 	"context"
 	"encoding/binary"
+	"errors"
+	"time"
 
 	"github.com/attunekv/attune/cluster"
 )
 
 // ErrLeavingToo refuses the values of a peer, because the handover of this member may have ended before they arrived.
 var ErrLeavingToo = cluster.CodeLeaving.NewError("it is leaving, too")
+
+// storeTimeout is how long a takeover waits for cache servers to store the values that are queued.
+const storeTimeout = 5 * time.Second
+
+var errUnstored = errors.New("the backend has failed to store some values")
 
 // takeOver is the work that this member does for the handover of one peer.
 type takeOver struct {
@@ -59,6 +66,25 @@ func (f *Backfiller) serveProgress(_ context.Context, from uint64, _ []byte) ([]
 // final means that the peer will delete its copy. A backend on disk is then checked for all keys, as the index does
 // not know what damage has destroyed, or what it lacked under an earlier release. Errors: those of both backends, and of the connection.
 func (f *Backfiller) TakeOver(ctx context.Context, from uint64, final bool) error {
+	queue := f.replica.Queue()
+	abandoned := queue.Abandoned()
+	if err := f.fetchFrom(ctx, from, final); err != nil || !f.replica.Values.Forgets() {
+		return err
+	}
+	// A queued value does not count as missing. But if its server fails, the queue may give it up and rely on that peer.
+	ctx, cancel := context.WithTimeoutCause(ctx, storeTimeout, errUnstored)
+	defer cancel()
+	if err := queue.Drain(ctx); err != nil {
+		return err
+	}
+	if queue.Abandoned() != abandoned {
+		return errUnstored
+	}
+	return nil
+}
+
+// fetchFrom fetches the missing values for TakeOver.
+func (f *Backfiller) fetchFrom(ctx context.Context, from uint64, final bool) error {
 	f.replica.Values.Check(ctx, 0)
 	if err := f.missing.AwaitAudit(ctx); err != nil {
 		return err

@@ -143,7 +143,7 @@ func (st *external) restoreEach(ctx context.Context, recs []Content) (n int64, f
 		switch {
 		case err == nil:
 			n++
-		case !errors.Is(err, kvadapter.ErrTooLarge) && !errors.Is(err, kvadapter.ErrFull):
+		case !writebehind.LacksRoom(err):
 			failed = cmp.Or(failed, err)
 		}
 	})

@@ -344,3 +344,26 @@ func TestSimMovesKeepTheRate(t *testing.T) {
 		}
 	})
 }
+
+// The server of n2 has lost its values, and slowly rejects those that n2 fetches. So they are in the queue of n2
+// again and again, where they must not count as taken over by the last replica of a shard.
+func TestSimQueuedValuesEndNoHandover(t *testing.T) {
+	s := coldTrio
+	s.shards, s.replicas = 3, 3
+	everyLevel(t, allLevels, s, func(w *world) {
+		value := strings.Repeat("v", 1000)
+		kept := w.fill(w.n(1), "kept", 150, value)
+		time.Sleep(2 * time.Second)
+		server := w.n(2).servers[0]
+		server.SetLag(200 * time.Millisecond)
+		server.RejectValues(true)
+		server.Flush()
+		time.Sleep(2 * time.Second)
+		w.must(w.setReplicas(w.n(1), 1))
+		time.Sleep(time.Minute)
+		server.SetLag(0)
+		server.RejectValues(false)
+		w.awaitHealthy()
+		w.awaitValues(kept, value)
+	})
+}
