@@ -12,8 +12,9 @@ import (
 // ErrLeavingToo refuses the values of a peer, because the handover of this member may have ended before they arrived.
 var ErrLeavingToo = cluster.CodeLeaving.NewError("it is leaving, too")
 
-// storeTimeout is how long a takeover waits for cache servers to store the values that are queued.
-const storeTimeout = 5 * time.Second
+// storeTimeout is how long a takeover waits for cache servers to store the values that are queued. It is shorter than the
+// patience of a controller that stops, which must have the time to ask another peer.
+const storeTimeout = 2 * time.Second
 
 var errUnstored = errors.New("the backend has failed to store some values")
 
@@ -74,7 +75,7 @@ func (f *Backfiller) TakeOver(ctx context.Context, from uint64, final bool) erro
 	// A queued value does not count as missing. But if its server fails, the queue may give it up and rely on that peer.
 	ctx, cancel := context.WithTimeoutCause(ctx, storeTimeout, errUnstored)
 	defer cancel()
-	if err := queue.Drain(ctx); err != nil {
+	if err := queue.DrainFitting(ctx); err != nil {
 		return err
 	}
 	if queue.Abandoned() != abandoned {
