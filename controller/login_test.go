@@ -253,15 +253,16 @@ func TestUsersChange(t *testing.T) {
 	cfg := testConfig(t)
 	cfg.AuthFile = authFile(t, "a:x", "b:x")
 	n := start(t, cfg)
-	a, b, none := dial(t, n), dial(t, n), dial(t, n)
+	a, b := dial(t, n), dial(t, n)
 	a.ask(login("a", "x"), "STORED\r\n")
 	b.ask(login("b", "x"), "STORED\r\n")
 	if err := os.WriteFile(cfg.AuthFile, []byte("c:x\n"+hashed(t, "a", "y", " read-only")), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	attunetest.Eventually(t, "c may log in", func() bool {
-		none.send(login("c", "x"))
-		return none.line() == "STORED"
+		c := dial(t, n) // a failed login ends the connection
+		c.send(login("c", "x"))
+		return c.line() == "STORED"
 	})
 	attunetest.Eventually(t, "a may only read", func() bool {
 		a.send("delete k\r\n")
