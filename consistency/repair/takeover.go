@@ -12,7 +12,7 @@ import (
 // ErrLeavingToo refuses the values of a peer, because the handover of this member may have ended before they arrived.
 var ErrLeavingToo = cluster.CodeLeaving.NewError("it is leaving, too")
 
-// storeTimeout is how long a takeover waits for cache servers to store the values that are queued. It is shorter than the
+// storeTimeout is how long a takeover waits for cache servers to answer the writes that are queued. It is shorter than the
 // patience of a controller that stops, which must have the time to ask another peer.
 const storeTimeout = 2 * time.Second
 
@@ -75,7 +75,7 @@ func (f *Backfiller) TakeOver(ctx context.Context, from uint64, final bool) erro
 	// A queued value does not count as missing. But if its server fails, the queue may give it up and rely on that peer.
 	ctx, cancel := context.WithTimeoutCause(ctx, storeTimeout, errUnstored)
 	defer cancel()
-	if err := queue.DrainFitting(ctx); err != nil {
+	if err := queue.AwaitSent(ctx); err != nil {
 		return err
 	}
 	if queue.Abandoned() != abandoned {

@@ -46,10 +46,11 @@ func TestOnlyFailuresCountAgainstAHandover(t *testing.T) {
 				q.Put(set("only", 1, "x"), nil)
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
-				err := q.DrainFitting(ctx)
-				isFailure := !errors.Is(cause, kvadapter.ErrFull)
-				if (err != nil) != isFailure || (q.Abandoned() == 1) != isFailure {
-					t.Errorf("DrainFitting returns %v, and %d records are abandoned", err, q.Abandoned())
+				if err := q.AwaitSent(ctx); err != nil || q.Len() != 1 {
+					t.Errorf("AwaitSent returns %v, and %d records are kept", err, q.Len())
+				}
+				if isFailure := !errors.Is(cause, kvadapter.ErrFull); (q.Abandoned() == 1) != isFailure {
+					t.Errorf("%d records are abandoned", q.Abandoned())
 				}
 			})
 		})
