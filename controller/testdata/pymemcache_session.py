@@ -57,7 +57,7 @@ for make in (
 
 c = Client(server, default_noreply=False)
 c.set("g", "x")
-want(c.version(), b"1.6.45")
+want(c.version(), b"1.6.47")
 stats = c.stats()
 assert stats[b"cmd_set"] > 0 and stats[b"curr_items"] > 0, stats
 assert c.stats("settings")
