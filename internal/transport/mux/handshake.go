@@ -119,6 +119,7 @@ func (a *Acceptor) Serve(ctx context.Context, h Hello, memory, reserves Memory, 
 	t, first := newTrunk(h.conn, h.name.key, memory, accept)
 	t.lender.reserves = reserves
 	t.greet()
+	t.running.Add(1) // a bulk lane may join before the main one has started, and must not count up from zero beside Wait
 	if !a.add(h.name, t) {
 		h.conn.Socket.Close()
 		return
@@ -127,6 +128,7 @@ func (a *Acceptor) Serve(ctx context.Context, h Hello, memory, reserves Memory, 
 	defer context.AfterFunc(ctx, t.Abort)()
 	h.answer()
 	t.main.start()
+	t.running.Done()
 	accept(first)
 	t.Wait()
 }

@@ -98,7 +98,7 @@ func (t *Trunk) newLane(conn Conn) *lane {
 func (t *Trunk) addBulk(conn Conn) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.bulk != nil || len(t.streams) == 0 {
+	if t.bulk != nil || t.err != nil || len(t.streams) == 0 {
 		return false
 	}
 	t.bulk = t.newLane(conn)
