@@ -156,6 +156,29 @@ func TestSimProxyHidesASilentLeader(t *testing.T) {
 	}
 }
 
+// With an eventual keyspace, a proxy takes 0.6 s to call a controller silent. A command that the election has failed at another
+// controller must not spend the rest of that time at the former leader.
+func TestSimRepeatsAvoidASilentLeader(t *testing.T) {
+	inParallel(t)
+	for i := 1; i <= 3; i++ { // one of them leads the default keyspace
+		t.Run(fmt.Sprint("n", i), func(t *testing.T) {
+			simulate(t, shape{level: linearizable, controllers: 3, durable: true, keyspaces: "page: level=eventual"}, func(w *world) {
+				elsewhere := slices.DeleteFunc(w.startProxies(), func(p history.Target) bool { return p.Name == fmt.Sprint("proxy of ", w.n(i)) })
+				time.Sleep(w.between(6*time.Second, 7*time.Second))
+				clients := w.startSteadyClients(elsewhere)
+				time.Sleep(300 * time.Millisecond)
+				w.freeze(w.n(i))
+				time.Sleep(2 * time.Second)
+				longest := w.longestWait(clients)
+				if longest > 450*time.Millisecond {
+					w.t.Errorf("a command has waited %v", longest)
+				}
+				w.heal()
+			})
+		})
+	}
+}
+
 func TestSimWrongSuspicionsFailNoCommand(t *testing.T) {
 	leaderLayouts(t, withLeases(shape{}).tune, func(w *world) {
 		changes := w.leaderChanges()
