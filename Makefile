@@ -222,11 +222,12 @@ bench-look-aside: deps-servers build
 		ATTUNE_TEST_MEMCACHED_PROXY="$(abspath $(MEMCACHED_PROXY))" \
 		go test -vet=off -timeout 0 -run '^$$' -bench 'LookAside/$(RUN)' -benchtime $(or $(ROUNDS),7)x ./lab/bench
 
-# The README's table: attune proxy and three controllers, in turns with the memcached in MEMCACHED_PROXY. RUN selects rows,
-# as eventual does.
+# The README's table: three proxies and three controllers, in turns with the memcached in MEMCACHED_PROXY, and with the
+# attune in BASELINE, if any. RUN selects rows, as eventual does.
 bench-recommended: build
 	@[ -n "$(MEMCACHED_PROXY)" ] || { echo "usage: make bench-recommended MEMCACHED_PROXY=FILE"; exit 1; }
-	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" ATTUNE_TEST_MEMCACHED_PROXY="$(abspath $(MEMCACHED_PROXY))" \
+	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" ATTUNE_TEST_BASELINE="$(abspath $(BASELINE))" \
+		ATTUNE_TEST_MEMCACHED_PROXY="$(abspath $(MEMCACHED_PROXY))" \
 		go test -vet=off -timeout 0 -run '^$$' -bench 'Recommended/$(RUN)' -benchtime $(or $(ROUNDS),7)x ./lab/bench
 
 deps:

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -73,8 +74,9 @@ func BenchmarkLookAside(b *testing.B) {
 
 // Flags of the controllers.
 var (
-	withoutHotCache = []string{"--hot-cache", "0"}
-	withReadLeases  = []string{"--read-lease", "100ms"}
+	withoutHotCache    = []string{"--hot-cache", "0"}
+	withReadLeases     = []string{"--read-lease", "100ms"}
+	withDefaultThreads = []string{"--threads", "0"}
 )
 
 // shortenIfAsked makes caches and rounds small under -short.
@@ -229,6 +231,7 @@ type lookAside struct {
 	overwrites float64 // the share of these that are sets instead
 	conns      int     // 0 is 48
 	sameSize   bool    // all values have meanSize
+	depth      int     // above 1, a client sends so many commands at once; needs allFit
 }
 
 // fullSystem is a system whose caches are filled, and its clients.
@@ -308,9 +311,12 @@ func (s *fullSystem) play(b *testing.B) (all played) {
 					due = due.Add(time.Duration(c.rng.ExpFloat64() * meanPause))
 					time.Sleep(time.Until(due))
 				}
-				if c.rng.Float64() < s.overwrites {
+				switch {
+				case s.depth > 1:
+					errs[i] = c.pipeline(s, &each[i])
+				case c.rng.Float64() < s.overwrites:
 					errs[i] = c.overwrite(s, &each[i])
-				} else {
+				default:
 					errs[i] = c.lookUp(s, &each[i])
 				}
 			}
@@ -376,7 +382,7 @@ func (s system) sumOfServers(b *testing.B, name string) (sum float64) {
 	return sum
 }
 
-// A plainClient has one request in flight, and makes its own socket calls, as an application does.
+// A plainClient has one request or pipeline in flight, and makes its own socket calls, as an application does.
 type plainClient struct {
 	conn net.Conn
 	in   *bufio.Reader
@@ -410,6 +416,42 @@ func (c *plainClient) overwrite(s *fullSystem, p *played) error {
 	err := c.store(keyNumbered(n), s.sizes[n], 0)
 	p.overwrites = append(p.overwrites, time.Since(began))
 	return err
+}
+
+// pipeline sends gets and overwrites at once, and then reads their responses. Every get must hit.
+func (c *plainClient) pipeline(s *fullSystem, p *played) error {
+	keys, isSet := make([]int64, s.depth), make([]bool, s.depth)
+	c.out = c.out[:0]
+	for i := range keys {
+		keys[i], isSet[i] = s.law.draw(c.rng)-1, c.rng.Float64() < s.overwrites
+		key := []byte(keyNumbered(keys[i]))
+		if isSet[i] {
+			c.out = text{}.set(c.out, key, value{fill: s.filler, size: s.sizes[keys[i]]}, 0)
+		} else {
+			c.out = fmt.Appendf(c.out, "get %s\r\n", key)
+		}
+	}
+	began := time.Now()
+	if _, err := c.conn.Write(c.out); err != nil {
+		return err
+	}
+	for i, n := range keys {
+		line, err := c.in.ReadSlice('\n')
+		switch {
+		case err != nil:
+		case isSet[i] && string(line) == "STORED\r\n":
+			p.overwrites = append(p.overwrites, time.Since(began))
+		case !isSet[i] && bytes.HasPrefix(line, []byte("VALUE ")):
+			_, err = c.in.Discard(s.sizes[n] + len("\r\nEND\r\n"))
+			p.gets = append(p.gets, time.Since(began))
+		default:
+			err = unexpected("pipeline", line)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func keyNumbered(n int64) string { return fmt.Sprintf("%s%014d", keyPrefix, n) }

@@ -18,36 +18,54 @@ import (
 
 // recommendedLoads are the columns of the README's table. A rate of 0 is full speed.
 var recommendedLoads = []struct {
-	name string
-	rate int
-}{{"5,000 a second", 5000}, {"full speed", 0}}
+	name        string
+	rate, depth int
+}{{"5,000 a second", 5000, 1}, {"full speed", 0, 1}, {"pipelines of 16", 0, 16}}
 
-// BenchmarkRecommended compares attune proxy and three controllers with one of memcached's proxies and three servers. An
-// iteration is a round for each side and load. It prints the README's table, and the figures behind it.
+// A recommendedRow is a setup of attune.
+type recommendedRow struct {
+	name, title string
+	options     testbed.Options
+	secure      bool // with TLS and a login
+	oneProxy    bool // all clients share a proxy at a follower; otherwise each server has a proxy
+}
+
+var recommendedRows = []recommendedRow{
+	{name: "default", title: "linearizable", options: testbed.Options{Level: "linearizable"}},
+	{name: "leased", title: "linearizable, with read leases", options: testbed.Options{Level: "linearizable", Args: withReadLeases}},
+	{name: "eventual", title: "eventual", options: testbed.Options{Level: "eventual"}},
+	{name: "full-file", title: "linearizable, with TLS, a login and `data-dir`", secure: true,
+		options: testbed.Options{Level: "linearizable", Durable: true, Sync: "always"}},
+	{name: "one-proxy", title: "linearizable, with one proxy", oneProxy: true, options: testbed.Options{Level: "linearizable"}},
+}
+
+// BenchmarkRecommended compares attune's proxies and three controllers with memcached's proxies and three servers. An
+// iteration is a round for each side and load. It prints the README's table, and the figures behind it. The attune that
+// ATTUNE_TEST_BASELINE names, if any, takes its turns, too.
 func BenchmarkRecommended(b *testing.B) {
 	attuneBinary(b) // skips if there is nothing to compare
 	path := os.Getenv("ATTUNE_TEST_MEMCACHED_PROXY")
 	if path == "" {
 		b.Skip("ATTUNE_TEST_MEMCACHED_PROXY must name a memcached that was built with --enable-proxy")
 	}
-	theirs := startMemcachedSetup(b, path)
 	var summary, details strings.Builder
-	for _, row := range []struct {
-		name, title string
-		options     testbed.Options
-		secure      bool
-	}{
-		{"linearizable", "linearizable", testbed.Options{Level: "linearizable"}, false},
-		{"leased", "linearizable, with read leases", testbed.Options{Level: "linearizable", Args: withReadLeases}, false},
-		{"eventual", "eventual", testbed.Options{Level: "eventual"}, false},
-		{"full-file", "linearizable, with TLS, a login and `data-dir`", testbed.Options{Level: "linearizable", Durable: true, Sync: "always"}, true},
-	} {
+	for _, row := range recommendedRows {
 		b.Run(row.name, func(b *testing.B) {
-			results := compareSetups(b, startAttuneSetup(b, row.options, row.secure), theirs)
+			var baseline *setup
+			older := os.Getenv("ATTUNE_TEST_BASELINE")
+			if older != "" {
+				baseline = row.start(b, older)
+			}
+			results := compareSetups(b, row.start(b, attuneBinary(b)), startMemcachedSetup(b, path, row.oneProxy), baseline)
 			fmt.Fprintf(&summary, "| %s |", row.title)
 			for i, rounds := range results {
 				lowest, median, highest := spreadOf(rounds, "cpu-ratio")
-				fmt.Fprintf(&summary, " %.2f |", median)
+				fmt.Fprintf(&summary, " %.2f", median)
+				if baseline != nil {
+					_, before, _ := spreadOf(rounds, "baseline-cpu-ratio")
+					fmt.Fprintf(&summary, " (baseline: %.2f)", before)
+				}
+				summary.WriteString(" |")
 				fmt.Fprintf(&details, "| %s | %s | %.2f to %.2f | %s |\n", row.title, recommendedLoads[i].name, lowest, highest, detailsOf(rounds))
 			}
 			summary.WriteString("\n")
@@ -57,14 +75,14 @@ func BenchmarkRecommended(b *testing.B) {
 }
 
 const recommendedTables = `
-CPU of the proxy and the three servers for a command, attune divided by memcached:
+CPU of the proxies and the three servers for a command, attune divided by memcached:
 
-| attune | at 5,000 commands a second | at full speed |
-|---|---|---|
+| attune | at 5,000 commands a second | at full speed | with pipelines of 16 |
+|---|---|---|---|
 %s
 Each pair is attune / memcached:
 
-| attune | load | range of the ratio | µs of CPU for a command | in the proxy | in the client | commands a second | median get, µs |
+| attune | load | range of the ratio | µs of CPU for a command | in the proxies | in the client | commands a second | median get, µs |
 |---|---|---|---|---|---|---|---|
 %s
 `
@@ -78,14 +96,18 @@ func detailsOf(rounds []figures) string {
 	return strings.Join([]string{pair("cpu-us/op", 1), pair("proxy-us/op", 1), pair("client-us/op", 1), pair("ops/s", 0), pair("p50-us", 0)}, " | ")
 }
 
-// compareSetups returns the rounds of each of recommendedLoads.
-func compareSetups(b *testing.B, ours, theirs *setup) [][]figures {
+// compareSetups returns the rounds of each of recommendedLoads. baseline may be nil.
+func compareSetups(b *testing.B, ours, theirs, baseline *setup) [][]figures {
 	results := make([][]figures, len(recommendedLoads))
 	for b.Loop() {
 		for i, load := range recommendedLoads {
-			f := ours.measureAt(b, load.rate)
-			f.include("their-", theirs.measureAt(b, load.rate))
+			f := ours.measureAt(b, load.rate, load.depth)
+			f.include("their-", theirs.measureAt(b, load.rate, load.depth))
 			f.addRatios("")
+			if baseline != nil {
+				f.include("baseline-", baseline.measureAt(b, load.rate, load.depth))
+				f.addRatios("baseline-")
+			}
 			results[i] = append(results[i], f)
 		}
 	}
@@ -93,24 +115,23 @@ func compareSetups(b *testing.B, ours, theirs *setup) [][]figures {
 	return results
 }
 
-// A setup is one proxy with its clients, and the three servers behind it.
+// A setup is the proxies with their clients, and the three servers behind them.
 type setup struct {
 	*fullSystem
-	proxyPid   int
-	serverPids []int
+	proxyPids, serverPids []int
 }
 
-// fillSetup connects the clients to the only front of a system.
-func fillSetup(b *testing.B, to system, proxyPid int, serverPids []int) *setup {
+// fillSetup connects the clients to the fronts of a system.
+func fillSetup(b *testing.B, to system, proxyPids, serverPids []int) *setup {
 	load := lookAside{meanSize: 100, sameSize: true, keysPerGet: 1, overwrites: 0.1, conns: 50, cacheMiB: 8, allFit: true, round: 2 * time.Second}
-	return &setup{load.fill(b, to), proxyPid, serverPids}
+	return &setup{load.fill(b, to), proxyPids, serverPids}
 }
 
-func (s *setup) measureAt(b *testing.B, rate int) figures {
+func (s *setup) measureAt(b *testing.B, rate, depth int) figures {
 	cpu := func() (proxy, servers, clients float64) {
-		return cpuMicros(b, s.proxyPid), cpuMicros(b, s.serverPids...), cpuMicros(b, os.Getpid())
+		return cpuMicros(b, s.proxyPids...), cpuMicros(b, s.serverPids...), cpuMicros(b, os.Getpid())
 	}
-	s.rate = rate
+	s.rate, s.depth = rate, depth
 	copiesBefore := s.sumOfServers(b, "cmd_set")
 	proxyBefore, serversBefore, clientsBefore := cpu()
 	p := s.play(b)
@@ -141,53 +162,72 @@ func cpuMicros(b *testing.B, pids ...int) (sum float64) {
 	return sum
 }
 
-func startMemcachedSetup(b *testing.B, path string) *setup {
+func startMemcachedSetup(b *testing.B, path string, oneProxy bool) *setup {
 	s := startProxies(b, path, 64)
-	s.fronts = s.fronts[:1] // the other proxies stay idle
-	var pids []int
-	for _, addr := range s.servers {
-		pids = append(pids, statistic(b, addr, "pid"))
+	if oneProxy {
+		s.fronts = s.fronts[:1] // the other proxies stay idle
 	}
-	return fillSetup(b, s, statistic(b, s.fronts[0], "pid"), pids)
+	pidsOf := func(addrs []string) (pids []int) {
+		for _, addr := range addrs {
+			pids = append(pids, statistic(b, addr, "pid"))
+		}
+		return pids
+	}
+	return fillSetup(b, s, pidsOf(s.fronts), pidsOf(s.servers))
 }
 
-// startAttuneSetup gives the proxy only the address of one follower, as it would otherwise choose the leader in some runs.
-func startAttuneSetup(b *testing.B, o testbed.Options, secure bool) *setup {
+// start runs the controllers and proxies of a row from binary. Each proxy gets the address of only one controller, as its
+// own choice would differ from run to run.
+func (r recommendedRow) start(b *testing.B, binary string) *setup {
+	o := r.options
+	o.Binary = binary
+	o.Args = slices.Concat(withDefaultThreads, o.Args)
 	var proxyArgs []string
-	if secure {
+	if r.secure {
 		proxyArgs = requireTLSAndLogin(b, &o)
 	}
 	cluster, _ := startControllers(b, o)
-	follower := cluster.Nodes[0]
-	if o.Level != "eventual" {
-		var leader *testbed.Controller
-		await(b, "a leader", func() bool {
-			leader = cluster.Leader()
-			return leader != nil
-		})
-		if leader == follower {
-			follower = cluster.Nodes[1]
-		}
-		b.Cleanup(func() {
-			if cluster.Leader() != leader {
-				b.Error("the leader has changed, so the figures are not those of a follower")
-			}
-		})
-	}
-	var pids []int
+	var proxies system
+	var proxyPids, serverPids []int
 	for _, n := range cluster.Nodes {
-		pids = append(pids, n.Pid())
+		serverPids = append(serverPids, n.Pid())
 	}
-	listen, proxyPid := startAttuneProxy(b, append(proxyArgs, follower.Listen))
-	return fillSetup(b, system{fronts: []string{listen}}, proxyPid, pids)
+	served := cluster.Nodes
+	if r.oneProxy {
+		served = []*testbed.Controller{steadyFollower(b, cluster)}
+	}
+	for _, n := range served {
+		listen, pid := startAttuneProxy(b, binary, append(proxyArgs, n.Listen))
+		proxies.fronts = append(proxies.fronts, listen)
+		proxyPids = append(proxyPids, pid)
+	}
+	return fillSetup(b, proxies, proxyPids, serverPids)
 }
 
-func startAttuneProxy(b *testing.B, args []string) (listen string, pid int) {
+// steadyFollower returns a follower, and fails the benchmark if the leader has changed by its end.
+func steadyFollower(b *testing.B, cluster *testbed.Cluster) *testbed.Controller {
+	var leader *testbed.Controller
+	await(b, "a leader", func() bool {
+		leader = cluster.Leader()
+		return leader != nil
+	})
+	b.Cleanup(func() {
+		if cluster.Leader() != leader {
+			b.Error("the leader has changed, so the figures are not those of a follower")
+		}
+	})
+	if leader == cluster.Nodes[0] {
+		return cluster.Nodes[1]
+	}
+	return cluster.Nodes[0]
+}
+
+func startAttuneProxy(b *testing.B, binary string, args []string) (listen string, pid int) {
 	listen, err := testbed.FreeAddr("127.0.0.1")
 	must(b, err)
 	admin, err := testbed.FreeAddr("127.0.0.1")
 	must(b, err)
-	line := slices.Concat(defaultGC, []string{attuneBinary(b), "proxy", "--listen", listen, "--admin", admin, "--log-level", "warn"}, args)
+	line := slices.Concat(defaultGC, []string{binary, "proxy", "--listen", listen, "--admin", admin, "--log-level", "warn"}, args)
 	cmd := exec.CommandContext(b.Context(), line[0], line[1:]...)
 	cmd.Env, cmd.Stderr = testbed.Environment(), os.Stderr
 	exited, err := testbed.Launch(cmd)
