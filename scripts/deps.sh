@@ -22,9 +22,9 @@ if [ "${1-}" != servers ]; then
 	packages+=(
 		gcc libc6-dev libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached
 		php-cli php-memcached php-memcache python3-memcache ruby ruby-dalli haproxy nginx chromium rpm
-		nutcracker libspymemcached-java default-jdk-headless btrfs-progs
+		nutcracker libspymemcached-java default-jdk-headless btrfs-progs sasl2-bin
 	)
-	for program in cc memccapable haproxy nginx php ruby rpm nutcracker javap mkfs.btrfs; do
+	for program in cc memccapable haproxy nginx php ruby rpm nutcracker javap mkfs.btrfs saslpasswd2; do
 		need "$program"
 	done
 	need chromium chromium-browser google-chrome
