@@ -42,7 +42,7 @@ func login(user, password string) string {
 	return fmt.Sprintf("set x 0 0 %d\r\n%s %s\r\n", len(user)+1+len(password), user, password)
 }
 
-// eachConnection runs a test with clients on event loops, on goroutines, and with TLS. addr is
+// eachConnection runs a test with sockets in epoll, with pumps, and with TLS. addr is
 // that of a node that test starts from cfg, dialed as its clients would.
 func eachConnection(t *testing.T, test func(t *testing.T, cfg Config, dial func(n *Node) *client)) {
 	t.Run("loop", func(t *testing.T) {

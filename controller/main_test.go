@@ -112,7 +112,7 @@ func start(t testing.TB, cfg Config) *Node {
 	return n
 }
 
-// eachDriver runs a test on the event loop and on a goroutine per connection,
+// eachDriver runs a test with sockets in epoll and with pumps,
 // with an engine that answers at once and one that does not, with those of
 // clusters, and before a memcached if there is one. The long run has more of their
 // combinations, and -short only each driver once.
@@ -326,7 +326,7 @@ func behind(t testing.TB, m *attunetest.Memcached) *client {
 	return &client{Conn: c, r: bufio.NewReader(c), t: t}
 }
 
-// eachHeld runs a test on both drivers, with an engine that answers when told.
+// eachHeld runs a test with sockets in epoll and with pumps, with an engine that answers when told.
 // The function it gets starts the node, and the engine with it.
 func eachHeld(t *testing.T, test func(t *testing.T, cfg Config, open func(cfg Config) (*Node, *enginetest.Held))) {
 	for _, goroutines := range []bool{false, true} {

@@ -4,7 +4,7 @@ package kvadapter
 
 import "github.com/attunekv/attune"
 
-// LoopReader lets an event loop read records by itself. Only Linux has event loops.
+// LoopReader lets an event loop read records by itself. It needs epoll, which only Linux has.
 type LoopReader struct{}
 
 // Get returns false: the caller must ask the backend itself.

@@ -12,7 +12,7 @@ import (
 // Hooks lets tests, and the simulation of whole clusters, replace or observe parts of a controller. A real controller
 // has the zero value.
 type Hooks struct {
-	// Goroutines serves every connection on its own goroutine, as on systems without event loops.
+	// Goroutines moves the bytes of every socket by goroutines, as on systems without epoll.
 	Goroutines bool
 	// SocketCalls is how many socket calls an event loop makes together; 0 is the default.
 	SocketCalls int

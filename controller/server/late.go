@@ -40,10 +40,14 @@ func (p *pipeline) noticePauses(now time.Time) { p.markLate(p.late.pauses.countA
 
 // markLate implements noticePauses, given the number of pauses so far.
 func (p *pipeline) markLate(pauses uint64) {
-	late := &p.late
-	if pauses == late.noticed {
-		return
+	if pauses != p.late.noticed {
+		p.markPresentInputLate(pauses)
 	}
+}
+
+// markPresentInputLate is like markLate, even if that number of pauses was noticed before.
+func (p *pipeline) markPresentInputLate(pauses uint64) {
+	late := &p.late
 	late.noticed, late.commands = pauses, p.n
 	buffered := p.end - p.start
 	if p.big != nil {

@@ -60,8 +60,7 @@ func (p *pair) send(trunk *Trunk, size int) *Stream {
 
 // aheadOn returns how many of so many bytes s sends before it stalls.
 func aheadOn(s *Stream, size int) int {
-	n, _ := s.WriteUnlessStalled([][]byte{make([]byte, size)}, time.Millisecond)
-	return n
+	return writeFor(time.Millisecond, s, size)
 }
 
 func TestOldProxySendsItsNextLargeWriteAtOnce(t *testing.T) {

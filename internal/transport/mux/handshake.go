@@ -108,15 +108,15 @@ func ReadHello(ctx context.Context, conn Conn) (Hello, error) {
 }
 
 // Serve takes over the connection of h. If that begins a trunk, Serve returns when the trunk has ended, at the latest with ctx.
-// accept gets all of its streams. It must close them in the end, must not block, and may be called concurrently.
+// receiver gets all of its streams.
 //
 // memory counts the bytes that wait in the trunk. reserves counts the allowances, and so limits the input. It must count nothing else.
-func (a *Acceptor) Serve(ctx context.Context, h Hello, memory, reserves Memory, accept func(*Stream)) {
+func (a *Acceptor) Serve(ctx context.Context, h Hello, memory, reserves Memory, receiver Receiver) {
 	if h.role == bulkRole {
 		a.join(h)
 		return
 	}
-	t, first := newTrunk(h.conn, h.name.key, memory, accept)
+	t, first := newTrunk(h.conn, h.name.key, memory, receiver)
 	t.lender.reserves = reserves
 	t.greet()
 	t.running.Add(1) // a bulk lane may join before the main one has started, and must not count up from zero beside Wait
@@ -129,7 +129,7 @@ func (a *Acceptor) Serve(ctx context.Context, h Hello, memory, reserves Memory, 
 	h.answer()
 	t.main.start()
 	t.running.Done()
-	accept(first)
+	receiver.Accept(first)
 	t.Wait()
 }
 

@@ -36,6 +36,9 @@ func (r *reader) peek(n int) ([]byte, error) {
 // discard skips bytes that peek has returned.
 func (r *reader) discard(n int) { r.unread = r.unread[n:] }
 
+// expectsMore reports whether the next read is likely to find input at once. It is for a caller that needs more than is buffered.
+func (r *reader) expectsMore() bool { return r.wasFull || len(r.unread) > 0 }
+
 // Read implements [io.Reader].
 func (r *reader) Read(b []byte) (int, error) {
 	if _, err := r.peek(1); err != nil {

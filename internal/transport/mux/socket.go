@@ -2,12 +2,18 @@ package mux
 
 import (
 	"bytes"
+	"errors"
 	"net"
 	"sync"
 	"sync/atomic"
 
 	"github.com/attunekv/attune/internal/transport/rawio"
 )
+
+// maxControl limits what TLS may write by itself between two writes of a lane, in bytes. That is a few for each change of keys.
+const maxControl = 4 << 10
+
+var errControl = errors.New("the other side causes too many TLS messages")
 
 // Conn is a connection for a lane.
 type Conn struct {
@@ -22,9 +28,11 @@ type Socket struct {
 	ahead     *reader     // nil unless it is beneath the TLS of a lane
 	isReading atomic.Bool // its reader waits for the network, and so has passed on all earlier input
 
-	// TLS may also write while it reads, so mu guards the rest, and is held for writes.
-	mu      sync.Mutex
-	pending *bytes.Buffer // unless it is nil, it takes the writes
+	// TLS may also write while it reads, so mu guards the rest.
+	mu         sync.Mutex
+	holds      bool          // writes go to ciphertext, so that they never wait
+	isEncoding bool          // the lane is writing frames to TLS
+	ciphertext *bytes.Buffer // nil if there is none
 }
 
 // NewSocket prepares a connection of the network for a lane.
@@ -47,26 +55,30 @@ func (s *Socket) Read(b []byte) (int, error) {
 func (s *Socket) Write(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.pending != nil {
-		return s.pending.Write(b)
+	if !s.holds {
+		return s.Conn.Write(b)
 	}
-	return s.Conn.Write(b)
+	if s.ciphertext == nil {
+		s.ciphertext = buffers.Get().(*bytes.Buffer)
+	}
+	if !s.isEncoding && s.ciphertext.Len() > maxControl {
+		return 0, errControl
+	}
+	return s.ciphertext.Write(b)
 }
 
-func (s *Socket) hold() {
+func (s *Socket) beginEncoding() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.pending = buffers.Get().(*bytes.Buffer)
+	s.isEncoding = true
 }
 
-// flush ends hold.
-func (s *Socket) flush() error {
+// endEncoding returns all that TLS has written since the last call.
+func (s *Socket) endEncoding() (ciphertext *bytes.Buffer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, err := s.Conn.Write(s.pending.Bytes())
-	recycle(s.pending)
-	s.pending = nil
-	return err
+	ciphertext, s.ciphertext, s.isEncoding = s.ciphertext, nil, false
+	return ciphertext
 }
 
 func (c Conn) hasTLS() bool { return c.Conn != net.Conn(c.Socket) }
@@ -79,15 +91,20 @@ func (c Conn) reader() *reader {
 	return &reader{from: c.Conn}
 }
 
-// write writes frames with few system calls.
-func (c Conn) write(frames []byte) error {
+// holdCiphertext leaves all further writes to the socket to the lane, which gets their bytes from encode.
+func (c Conn) holdCiphertext() {
+	c.Socket.mu.Lock()
+	defer c.Socket.mu.Unlock()
+	c.Socket.holds = c.hasTLS()
+}
+
+// encode turns frames into the bytes for the socket, and does not wait. The caller may use only the result afterwards.
+func (c Conn) encode(frames *bytes.Buffer) (*bytes.Buffer, error) {
 	if !c.hasTLS() {
-		_, err := c.Write(frames)
-		return err
+		return frames, nil
 	}
-	c.Socket.hold()
-	if _, err := c.Write(frames); err != nil {
-		return err
-	}
-	return c.Socket.flush()
+	defer recycle(frames)
+	c.Socket.beginEncoding()
+	_, err := c.Write(frames.Bytes())
+	return c.Socket.endEncoding(), err
 }

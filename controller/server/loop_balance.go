@@ -1,0 +1,103 @@
+package server
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// The streams of a trunk begin on one loop, their home, so that commands which arrive together share a turn, a barrier and a write.
+// But a proxy may need more than one core. So a busy loop passes streams to an idle one, and they return when the load falls.
+
+const (
+	// loadPeriod is the time over which a load is measured.
+	loadPeriod = 100 * time.Millisecond
+	// These are loads: the time in turns, in percent.
+	idleLoad  = 25 // a loop below it takes streams from a busy one
+	quietLoad = 50 // a loop below it lets lanes take its turns; streams return home if both loops together are below it
+	busyLoad  = 75 // a loop above it passes streams on
+)
+
+// load measures how busy a loop is. Other goroutines may read percent, and call at.
+type load struct {
+	percent  atomic.Int32              // in the last period
+	measured atomic.Pointer[time.Time] // when that has ended; nil at first
+	began    time.Time                 // the current period
+	busy     time.Duration             // in the current period
+}
+
+// add counts a turn, and reports whether that has ended a period.
+func (m *load) add(began, ended time.Time) bool {
+	m.busy += ended.Sub(began)
+	period := ended.Sub(m.began)
+	if period < loadPeriod {
+		return false
+	}
+	m.percent.Store(int32(100 * m.busy / period))
+	m.measured.Store(new(ended))
+	m.began, m.busy = ended, 0
+	return true
+}
+
+// at returns the load at a time. A loop without turns measures nothing.
+func (m *load) at(now time.Time) int32 {
+	if measured := m.measured.Load(); measured == nil || now.Sub(*measured) > 2*loadPeriod {
+		return 0
+	}
+	return m.percent.Load()
+}
+
+// balance chooses the streams that are to move, by the load of the period that has just ended.
+func (l *loop) balance() {
+	if l.srv.counts.streams.Load() == 0 {
+		return
+	}
+	own := l.load.at(l.now)
+	var relief *loop
+	if own > busyLoad {
+		relief = l.idlestOther()
+	}
+	active := 0
+	for _, lc := range l.conns {
+		stream := lc.s.client.stream
+		if stream == nil {
+			continue
+		}
+		lc.moveTo = nil
+		switch home := stream.trunk.home; {
+		case relief != nil && l.now.Sub(lc.active) < loadPeriod:
+			active++
+			if active%2 == 0 {
+				lc.moveTo = relief
+			}
+		case home != l && own+home.load.at(l.now) < quietLoad:
+			lc.moveTo = home
+		}
+	}
+}
+
+// idlestOther returns the other loop with the least load, or nil if none is idle.
+func (l *loop) idlestOther() (idlest *loop) {
+	least := int32(idleLoad)
+	for _, other := range l.srv.loops {
+		if load := other.load.at(l.now); other != l && load < least {
+			idlest, least = other, load
+		}
+	}
+	return idlest
+}
+
+// moveIfDue passes a stream to the loop that balance has chosen, if it waits for input.
+func (l *loop) moveIfDue(lc *loopConn) {
+	if !l.serves(lc) || lc.moveTo == nil || lc.parked || lc.unsent != nil || l.env.Draining.Load() {
+		return
+	}
+	to := lc.moveTo
+	lc.moveTo = nil
+	l.leave(lc)
+	l.live--
+	lc.loop.Store(to)
+	if !to.post(lc) { // a drain has just ended it
+		lc.loop.Store(l)
+		l.attach(lc)
+	}
+}

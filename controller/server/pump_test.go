@@ -1,0 +1,62 @@
+package server
+
+import (
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/attunekv/attune/controller/config"
+)
+
+// dialPipe connects to a server with pumps. A pipe has no buffer, so all output that is not read stays in the pump.
+func dialPipe(srv *Server) net.Conn {
+	client, served := net.Pipe()
+	srv.admit(served, nil, config.Port{}, 0, 10)
+	return client
+}
+
+func TestClosedPumpSendsItsRestToASlowClient(t *testing.T) {
+	value := strings.Repeat("v", 20_000)
+	response := "VALUE k 0 20000\r\n" + value + "\r\nEND\r\n"
+	for _, c := range []struct {
+		idleTimeout time.Duration
+		want        string
+	}{{0, response}, {2 * time.Minute, response}, {30 * time.Second, ""}} {
+		synctest.Test(t, func(t *testing.T) {
+			cfg := testConfig()
+			cfg.Listen, cfg.IdleTimeout, cfg.Hooks.Goroutines = nil, c.idleTimeout, true
+			srv := start(t, cfg)
+			client := dialPipe(srv)
+			defer client.Close()
+			expect(t, client, "set k 0 0 20000\r\n"+value+"\r\n", "STORED\r\n")
+			expect(t, client, "get k\r\nquit\r\n", "")
+			time.Sleep(time.Minute)
+			if counts := srv.counts.open.Load() == 1; counts != (c.want != "") {
+				t.Errorf("with an idle timeout of %v, the connection counts: %t", c.idleTimeout, counts)
+			}
+			client.SetDeadline(time.Time{})
+			if got, err := io.ReadAll(client); string(got) != c.want || err != nil {
+				t.Errorf("with an idle timeout of %v, the client gets %d bytes, want %d: %v", c.idleTimeout, len(got), len(c.want), err)
+			}
+		})
+	}
+}
+
+func TestDrainEndsAClosedPumpWhoseClientDoesNotRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := testConfig()
+		cfg.Listen, cfg.Hooks.Goroutines = nil, true
+		srv := start(t, cfg)
+		client := dialPipe(srv)
+		defer client.Close()
+		expect(t, client, "get k\r\n", "")
+		began := time.Now()
+		err := srv.Drain(t.Context(), func(time.Time) {})
+		if took := time.Since(began); err == nil || took < cfg.DrainTimeout || took > cfg.DrainTimeout+time.Second {
+			t.Errorf("the drain ends after %v with %v", took, err)
+		}
+	})
+}

@@ -1,0 +1,98 @@
+package mux
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+)
+
+// await returns when a notification of s has come.
+func await(s *Stream, toWrite bool) {
+	ready := make(chan struct{})
+	s.Notify(toWrite, func(bool) { close(ready) })
+	<-ready
+}
+
+// echoWithoutBlocking is echo as an event loop would do it.
+func echoWithoutBlocking(s *Stream) {
+	for buffer := make([]byte, 100_000); ; {
+		await(s, false)
+		n, err := s.TryRead(buffer)
+		if n == 0 { // after a notification without cause, the test misses its bytes
+			return
+		}
+		for rest := [][]byte{buffer[:n]}; len(rest[0]) > 0 && err == nil; s.trunk.Flush() {
+			await(s, true)
+			_, err = s.TryWrite(rest)
+		}
+	}
+}
+
+func TestNotificationsCarryAllBytes(t *testing.T) {
+	for _, percent := range []int64{0, 110} {
+		play(t, echoWithoutBlocking, func(p *pair) {
+			p.bulk.Store(hundredMbit)
+			used := p.near.limit * percent / 100
+			p.near.Add(used)
+			defer p.near.Add(-used)
+			random := rand.New(rand.NewPCG(1, 2))
+			var all sync.WaitGroup
+			for range 20 {
+				s, size, piece := p.open(), 1+random.IntN(300_000), 1+random.IntN(100_000)
+				all.Go(func() { p.exchange(s, size, piece) })
+			}
+			all.Wait()
+		})
+	}
+}
+
+func TestTryWritesOfSeveralStreamsShareAWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		socket := &wire{Conn: near, perByte: new(atomic.Int64)}
+		trunk, _ := newTrunk(connOf(socket), key{}, &account{limit: mediumWindow}, nil)
+		trunk.main.start()
+		defer trunk.Wait()
+		defer trunk.Abort()
+		go io.Copy(io.Discard, far)
+		for range 10 {
+			s, _ := trunk.Open()
+			if n, err := s.TryWrite([][]byte{[]byte("x")}); n != 1 {
+				t.Fatal(n, err)
+			}
+			synctest.Wait()
+		}
+		before := socket.writes.Load()
+		trunk.Flush()
+		synctest.Wait()
+		if after := socket.writes.Load(); before != 0 || after != 1 {
+			t.Errorf("there are %d writes before the flush, and %d after it", before, after)
+		}
+	})
+}
+
+// TLS answers a change of keys while it reads. If that waited for the socket, so would an event loop that flushes.
+func TestWritesOfTLSItselfNeitherWaitNorGrow(t *testing.T) {
+	near, far := net.Pipe() // it is never read
+	defer near.Close()
+	defer far.Close()
+	socket := NewSocket(near)
+	conn := Conn{struct{ net.Conn }{socket}, socket}
+	conn.holdCiphertext()
+	if _, err := socket.Write([]byte("control ")); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := conn.encode(bytes.NewBufferString("frames")); err != nil || out.String() != "control frames" {
+		t.Errorf("the socket is to get %q, %v", out, err)
+	}
+	_, _ = socket.Write(make([]byte, maxControl+1))
+	if _, err := socket.Write([]byte("more")); !errors.Is(err, errControl) {
+		t.Errorf("a write beyond the limit gets %v", err)
+	}
+}
