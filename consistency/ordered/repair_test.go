@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -203,5 +204,39 @@ func TestLoadingReplicaServesNoStateTransfer(t *testing.T) {
 			}
 			return nil
 		})
+	})
+}
+
+// A follower that has committed its own write is ahead of the leader. Neither of the two takes the other's answer for a loss.
+func TestRepairWhileAFollowerIsAheadOfItsLeader(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		g := newGroup(t, 3, false)
+		i := slices.IndexFunc(g.members, func(m *member) bool { return m.Status().Role == "leader" })
+		leader, follower := g.members[i], g.members[(i+1)%3]
+		g.members[(i+2)%3].kill() // so only the follower's acknowledgement lets the leader commit
+		getAhead := func(value string) {
+			eventually(t, func() error { // a tick may send the acknowledgement at once
+				follower.do(follower.op(attune.Set, "k", "old"))
+				leader.want("k", "old")
+				follower.do(follower.op(attune.Set, "k", value))
+				time.Sleep(time.Millisecond)
+				if leader.machine.Applied() >= follower.machine.Applied() {
+					return errors.New("the follower is not ahead")
+				}
+				return nil
+			})
+		}
+		for _, m := range []*member{follower, leader} {
+			getAhead(m.o.Name)
+			key := m.key("k")
+			if err := m.backend.Delete(context.Background(), key); err != nil {
+				t.Fatal(err)
+			}
+			c := &attune.Call{Deadline: time.Now().Add(opTimeout), Res: make([]attune.Result, 1)}
+			wait(c, func(c *attune.Call) bool { return m.ReadRepair(c, key, m.replica.Peek(key, false)) })
+			if got := string(c.Res[0].Item.Value); c.Err != nil || got != m.o.Name || m.Repairs().Evicted != 0 {
+				t.Errorf("%s reads %q, %v; %+v", m.o.Name, got, c.Err, m.Repairs())
+			}
+		}
 	})
 }

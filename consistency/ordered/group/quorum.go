@@ -13,7 +13,8 @@ import (
 // quorumState is the state of a member that this proof uses. It must not be older than any message that the member
 // has sent to a peer or a client.
 type quorumState struct {
-	term, commit uint64
+	term  uint64
+	index uint64 // on the leader, the read index
 	// partners are the voters with which this member forms a quorum that includes the leader. On a leader that knows
 	// all committed entries, they are the other voters. On a follower, the only partner is the leader. Unused
 	// elements are 0.
@@ -28,7 +29,7 @@ func (s *quorumState) confirm(peer, term uint64) (index uint64, ok bool) {
 		return 0, false
 	}
 	if s.leads {
-		index = s.commit
+		index = s.index
 	}
 	return index, true
 }
@@ -47,7 +48,7 @@ func (q *Quorum) Confirmer() (peer, term uint64) {
 }
 
 // Confirm reports whether this member is in the given term, and forms a quorum with peer that includes the leader. If
-// this member is the leader, index is its commit index; otherwise it is 0.
+// this member is the leader, index is the read index; otherwise it is 0.
 func (q *Quorum) Confirm(peer, term uint64) (index uint64, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -1,11 +1,13 @@
 // Package rounds gets the read indexes of all Raft groups of a controller with one frame per peer.
 //
 // A round of its own costs a group three goroutine turns, on two controllers. With many shards, few reads share such
-// a round. Here the groups only publish their terms and commit indexes. A round is one question to a peer, with a
+// a round. Here the groups only publish their terms and read indexes. A round is one question to a peer, with a
 // part for each group that has waiting reads, and the peer's response:
 //
 //	question  number u64 | (shard uvarint | sender u64 | receiver u64 | term uvarint)...
 //	response  number u64 | (0, or read index + 1: uvarint)...
+//
+// A group whose log is synced uses these rounds even if it is the only one, as its turns wait for the disk.
 //
 // The proof is the same as for the short rounds of package group. If a peer returns no index for a read, or does not
 // respond in time, the read is handed back to its group.
@@ -41,7 +43,7 @@ type Group interface {
 	// Confirmer returns the member with which this member forms a quorum, or 0 if there is none, and the term.
 	Confirmer() (peer, term uint64)
 	// Confirm reports whether this member is in the given term, and forms a quorum with peer, which is or was in that
-	// term. If this member is the leader, it also returns its commit index.
+	// term. If this member is the leader, it also returns the read index.
 	Confirm(peer, term uint64) (index uint64, ok bool)
 	// Send queues a frame for a member. False means that it will certainly not be sent.
 	Send(to uint64, kind byte, body []byte) bool

@@ -1,0 +1,68 @@
+package sim
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/report/loss"
+	"github.com/attunekv/attune/lab/history"
+)
+
+// A follower whose frames are slow to reach the leader is ahead of it after each of its writes. Meanwhile the third member is
+// replaced, and the servers of the other two lose their values in turn. No value is ever missing everywhere.
+func TestSimFollowerAheadOfItsLeaderCausesNoLoss(t *testing.T) {
+	everyLevel(t, orderedLevels, coldTrio, func(w *world) {
+		leader := w.leader(w.machines...)
+		writer, third := w.except(leader)[0], w.except(leader)[1]
+		items := w.fill(writer, "k", 20, "first")
+		w.net.SetDistance(func(from, to netip.Addr) time.Duration {
+			if from == writer.ip && to == leader.ip {
+				return 4 * time.Millisecond
+			}
+			return 0
+		})
+		write := func(value string) {
+			for _, key := range items {
+				if out := w.do(writer, history.Op{Kind: history.Set, Key: key, Value: value}); out.Status != history.Stored {
+					w.t.Fatalf("a set has %v", out)
+				}
+			}
+		}
+		w.kill(third)
+		loseValues(third)
+		w.start(third)
+		w.await("the third member is ready", func() error {
+			write("during the copy")
+			return w.ready(third)
+		})
+		for _, m := range []*machine{writer, leader} {
+			write(m.name)
+			loseValues(m)
+			w.must(w.have(items, m.name))
+		}
+		w.awaitFilled()
+		if reports := w.lossReports(loss.Backend); reports > 0 {
+			w.t.Errorf("data_loss is logged %d times", reports)
+		}
+	})
+}
+
+// While all members sync a write, reads do not wait for their disks.
+func TestSimBarrierDoesNotWaitForTheDisk(t *testing.T) {
+	everyLevel(t, orderedLevels[:1], shape{controllers: 3, durable: true}, func(w *world) {
+		const syncTime = 60 * time.Millisecond
+		leader := w.leader(w.machines...)
+		items := w.fill(leader, "k", 1, "v")
+		time.Sleep(time.Second)
+		for _, m := range w.machines {
+			m.disk.delay.Store(int64(syncTime))
+		}
+		for _, m := range w.machines {
+			w.tasks.Go(func() { w.do(leader, history.Op{Kind: history.Set, Key: "other", Value: "v"}) })
+			time.Sleep(syncTime / 6)
+			w.readsWithin(syncTime/3, m, items, history.Hit)
+			time.Sleep(time.Second)
+		}
+	})
+}
