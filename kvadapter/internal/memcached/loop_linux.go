@@ -138,6 +138,9 @@ func (r *LoopReader) send(link *loopLink) {
 // Owns reports whether a descriptor is one of the reader's connections.
 func (r *LoopReader) Owns(fd int) bool { return r.bySocket[fd] != nil }
 
+// HasConnections reports whether it owns any descriptor.
+func (r *LoopReader) HasConnections() bool { return len(r.bySocket) > 0 }
+
 // Receive reads from a descriptor that the reader owns, and delivers the responses that are complete.
 func (r *LoopReader) Receive(fd int) { r.receive(r.bySocket[fd]) }
 
