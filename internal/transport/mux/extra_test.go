@@ -106,7 +106,9 @@ func TestIdleExtraWindowIsWithdrawn(t *testing.T) {
 				p.t.Errorf("an idle stream keeps %d bytes", kept)
 			}
 			if isInTransit {
+				old.mu.Lock()
 				s.awaited, want = size, size
+				old.mu.Unlock()
 			}
 			n := aheadOn(s, size)
 			synctest.Wait()
