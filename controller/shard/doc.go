@@ -12,6 +12,7 @@
 //
 //	executor.go          its state, and how it continues after a wait
 //	executor_write.go    consecutive writes, in one call to the engine
+//	executor_ride.go     reads between writes, in the same call
 //	executor_check.go    writes while a proxy fails for some keys, and their values fill the buffer
 //	executor_read.go     reads, leases and read repair
 //	executor_barrier.go  the barrier that a read needs for its level and its rule; fallback reads
@@ -21,9 +22,9 @@
 // # A write
 //
 // The executor's caller is a session of package server, or a sub-batch of package route. It calls
-// [Executor.BeginWrites], [Executor.AddWrite] for each consecutive write, and [Executor.Write], which passes all the
-// writes to the engine in one [attune.Call]. The engine replicates them as its level requires, applies them to the
-// replica, and stores the results in [Scratch].
+// [Executor.BeginWrites], [Executor.AddWrite] or [Executor.AddRead] for as long as these accept the next op, and
+// [Executor.EndWrites]. [Executor.Write] passes the gathered ops to the engine in one [attune.Call]. The engine replicates
+// the writes as its level requires, applies them to the replica, and stores the results in [Scratch].
 //
 // An engine that responds later keeps the Call, and Write returns false. The caller does other work until the engine
 // calls Call.Done, and then calls [Executor.Resume].
@@ -31,7 +32,8 @@
 // # A read
 //
 // [Executor.Get] passes a barrier of the engine, and then reads the replica directly. Reads that were received together
-// share one barrier, unless a write is between them. A read that wins a lease continues as a write. If the backend has
+// share one barrier. At linearizable and sequential, those after a write only wait until the replica has applied it.
+// A read that wins a lease continues as a write. If the backend has
 // lost the value of a read, the executor asks the engine for a read repair.
 //
 // If the backend is outside this process, the executor requests the values that the replica does not have in memory

@@ -70,6 +70,7 @@ var (
 	BackendBusy    = define(Refused, "backend overloaded: write rejected, retry later")
 	Contended      = define(Refused, "key is being overwritten too fast to be read")
 	ProxyFull      = define(Refused, "not executed: the request exceeds the memory of the proxy")
+	Overtaken      = define(Refused, "not executed: a later write of the pipeline was executed, and the item may have changed since")
 	// Rare refusals name their cause after this text and a colon.
 	_ = define(Refused, "not executed")
 )
