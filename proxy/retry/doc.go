@@ -11,6 +11,7 @@
 //	Receive   Value, Part, Answer, LongAnswer, Failure, Lost
 //	Release   Released
 //	Wait      Waited
+//	BeginRun  Began
 //	Finish    none
 //	HangUp    none
 //
@@ -19,6 +20,7 @@
 //	step.go      Event, Action and Step
 //	round.go     at which controllers a round is tried, and for how long
 //	responses.go what the responses of an attempt, or their loss, mean for its commands
+//	mixed.go     rounds with both reads and writes
 //	attempt.go   the terms of one attempt, and when it stops waiting
 //	command.go   the states of a command
 //	fault.go     failures of commands

@@ -29,6 +29,8 @@ type Status struct {
 	IsReady            bool // it serves its level
 	// Once says which writes have receipts there, if they are numbered.
 	Once protocol.Once
+	// Mixes is set if it takes a Mixed attempt. ChecksReads is set if it takes the reads that are repeated after one.
+	Mixes, ChecksReads bool
 	// Connected is when the proxy first reached the controller's present process. It is zero if Once is OnceNever.
 	Connected time.Time
 }
