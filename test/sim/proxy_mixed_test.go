@@ -164,19 +164,46 @@ func TestSimReadDoesNotPassAWrite(t *testing.T) {
 	}
 }
 
+// mixedRound returns commands for m as the first attempt at a mixed round.
+func (w *world) mixedRound(m *machine, commands string) string {
+	c := w.pipeline(m)
+	defer c.Close()
+	c.send(w, protocol.ReadinessCommand)
+	line, err := c.replies.ReadBytes('\n')
+	w.must(err)
+	a, _ := protocol.ParseAnnouncement(line)
+	n := protocol.Numbering{First: attune.WriteID{Slot: 7, Round: 1}, Bytes: uint32(len(commands)), FirstSent: a.Clock, Mixed: true}
+	return string(n.Append(nil, false)) + commands
+}
+
 // A proxy may learn too late that the cluster has got shards.
 func TestSimShardsRefuseAMixedRound(t *testing.T) {
 	everyLevel(t, orderedLevels[:1], shape{controllers: 3, shards: 2}, func(w *world) {
 		time.Sleep(time.Second)
-		c := w.pipeline(w.n(1))
+		round := w.mixedRound(w.n(1), setOf("mine", "v")+"get yours\r\n")
+		w.say(w.n(1), round, noReceipt+"SERVER_ERROR "+failure.ReadTimeout.Error()+"\r\n")
+	})
+}
+
+// The read fails for a reason that does not concern its shard. It must not be overtaken before it is repeated.
+func TestSimMixedRoundHaltsAtAnyFailure(t *testing.T) {
+	s := shape{controllers: 3, serversEach: 1, tune: func(c *controller.Config) { c.HotCache = 0 }}
+	everyLevel(t, orderedLevels[:1], s, func(w *world) {
+		m := w.n(1)
+		w.say(m, setOf("data", "v")+setOf("lock", "v"), "STORED\r\nSTORED\r\n")
+		time.Sleep(5 * time.Second)
+		for _, server := range w.allServers {
+			server.Kill()
+		}
+		c := w.pipeline(m)
 		defer c.Close()
-		c.send(w, protocol.ReadinessCommand)
-		line, err := c.replies.ReadBytes('\n')
-		w.must(err)
-		a, _ := protocol.ParseAnnouncement(line)
-		commands := setOf("mine", "v") + "get yours\r\n"
-		n := protocol.Numbering{First: attune.WriteID{Slot: 7, Round: 1}, Bytes: uint32(len(commands)), FirstSent: a.Clock, Mixed: true}
-		w.say(w.n(1), string(n.Append(nil, false))+commands, noReceipt+"SERVER_ERROR "+failure.ReadTimeout.Error()+"\r\n")
+		c.send(w, w.mixedRound(m, "get data\r\ndelete lock\r\n")+"mn\r\n")
+		if got := c.repliesUpToMN(w, "@"); !strings.HasSuffix(got, failure.Skipped.Error()+"\r\n") {
+			w.t.Errorf("got %.200q", got)
+		}
+		for _, server := range w.allServers {
+			server.Restart()
+		}
 	})
 }
 
