@@ -148,7 +148,8 @@ func TestSimReadDoesNotPassAWrite(t *testing.T) {
 					}
 					for _, c := range clients {
 						reply, failed, err := c.exchangeLines("", "END\r\n")
-						if w.must(err); failed {
+						w.must(err)
+						if failed {
 							w.t.Fatal(reply)
 						}
 						if reply == "" {
@@ -264,7 +265,8 @@ func (p *pipeline) repliesUpToMN(w *world, prefix string) (replies string) {
 	p.SetDeadline(time.Now().Add(patience))
 	for {
 		line, err := p.replies.ReadString('\n')
-		if w.must(err); line == "MN\r\n" {
+		w.must(err)
+		if line == "MN\r\n" {
 			return strings.ReplaceAll(replies, prefix, "@")
 		}
 		replies += line
