@@ -1,6 +1,9 @@
 package server
 
-import "sync"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // mail is the work that other goroutines have queued for a loop.
 type mail struct {
@@ -20,6 +23,8 @@ func (m mail) emptied() mail {
 // mailbox is how other goroutines reach a loop. Waking it takes no system call.
 type mailbox struct {
 	bell chan struct{} // capacity 1; a loop without epoll sleeps on it
+	// needsNewTurn is set if wake was called after the last turn had begun. That turn has read the clock too early for the caller.
+	needsNewTurn atomic.Bool
 
 	mu       sync.Mutex // guards the rest
 	mail     mail
@@ -77,10 +82,11 @@ func (l *loop) wakeForEvents() {
 	}
 }
 
-// wake makes the loop take a turn, unless it has ended.
+// wake makes the loop begin a turn, unless it has ended.
 func (l *loop) wake() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.needsNewTurn.Store(true)
 	l.wakeLocked()
 }
 
@@ -109,7 +115,8 @@ func (l *loop) fallAsleep() bool {
 func (l *loop) takeMail(empty mail) (m mail) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m, l.mail, l.woken = l.mail, empty, false
+	m, l.mail = l.mail, empty
+	l.woken = l.needsNewTurn.Load()
 	return m
 }
 

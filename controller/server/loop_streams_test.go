@@ -102,3 +102,30 @@ func TestBusyLoopPassesStreamsOnUntilItsLoadFalls(t *testing.T) {
 		}
 	})
 }
+
+// The turn began before the alarm was due, so it does not do the alarm's work.
+func TestAlarmDuringATurnCausesAnotherTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := testConfig()
+		cfg.Listen, cfg.Threads, cfg.IdleTimeout, cfg.Hooks.Goroutines = nil, 1, time.Second, true
+		srv := start(t, cfg)
+		client := dialPipe(srv)
+		defer client.Close()
+		expect(t, client, "mn\r\n", "MN\r\n")
+		synctest.Wait()
+		l := srv.loopFor(0)
+		l.queueEvent(l.conns[0])
+		if !l.admitGuest() {
+			t.Fatal("an idle loop admits no guest")
+		}
+		l.beginTurn()
+		time.Sleep(time.Until(l.due))
+		synctest.Wait()
+		l.finishTurn()
+		l.dismissGuest()
+		time.Sleep(2 * cfg.IdleTimeout)
+		if closed := srv.counts.idle.Load(); closed != 1 {
+			t.Errorf("the idle timeout has closed %d connections", closed)
+		}
+	})
+}
