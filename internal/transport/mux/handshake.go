@@ -119,7 +119,7 @@ func (a *Acceptor) Serve(ctx context.Context, h Hello, memory, reserves Memory, 
 	t, first := newTrunk(h.conn, h.name.key, memory, receiver)
 	t.lender.reserves = reserves
 	t.greet()
-	t.running.Add(1) // a bulk lane may join before the main one has started, and must not count up from zero beside Wait
+	t.started = make(chan struct{})
 	if !a.add(h.name, t) {
 		h.conn.Socket.Close()
 		return
@@ -128,7 +128,7 @@ func (a *Acceptor) Serve(ctx context.Context, h Hello, memory, reserves Memory, 
 	defer context.AfterFunc(ctx, t.Abort)()
 	h.answer()
 	t.main.start()
-	t.running.Done()
+	close(t.started)
 	receiver.Accept(first)
 	t.Wait()
 }
@@ -140,6 +140,7 @@ func (a *Acceptor) join(h Hello) {
 	t := a.trunks[h.name]
 	a.mu.Unlock()
 	if t != nil {
+		<-t.started // or a stream of this lane could flush the main lane during its handshake
 		h.answer()
 	}
 	if t == nil || !t.addBulk(h.conn) {

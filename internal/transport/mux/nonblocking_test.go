@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 // await returns when a notification of s has come.
@@ -95,4 +96,45 @@ func TestWritesOfTLSItselfNeitherWaitNorGrow(t *testing.T) {
 	if _, err := socket.Write([]byte("more")); !errors.Is(err, errControl) {
 		t.Errorf("a write beyond the limit gets %v", err)
 	}
+}
+
+// heldUp stands for TLS. Its first write returns only a second after its bytes have arrived, as if its thread did not run.
+type heldUp struct {
+	net.Conn
+	hasWritten atomic.Bool
+}
+
+func (c *heldUp) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	if !c.hasWritten.Swap(true) {
+		time.Sleep(time.Second)
+	}
+	return n, err
+}
+
+// A stream of the bulk lane would flush the main lane, whose TLS still writes to the socket itself.
+func TestBulkLaneWaitsForTheMainLaneToStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &pair{t: t, serve: echoWithoutBlocking}
+		p.near.limit, p.far.limit, p.reserves.limit = 1<<30, 1<<30, 1<<30
+		defer p.served.Wait()
+		near, far := net.Pipe()
+		p.served.Go(func() {
+			socket := NewSocket(far)
+			if hello, err := ReadHello(t.Context(), Conn{&heldUp{Conn: socket}, socket}); err == nil {
+				p.acceptor.Serve(t.Context(), hello, &p.far, &p.reserves, acceptFunc(p.accept))
+			}
+		})
+		first, err := Dial(t.Context(), connOf(near), &p.near)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.trunk = first.Trunk()
+		defer p.trunk.Wait()
+		defer p.trunk.Abort()
+		if err := p.trunk.Join(t.Context(), p.connect(&p.acceptor, &p.bulk)); err != nil {
+			t.Fatal(err)
+		}
+		p.exchange(p.open(), 2*SmallWrite, 2*SmallWrite)
+	})
 }
