@@ -28,6 +28,8 @@ type pump struct {
 	stopped  bool                  // nothing more is to be read
 	ready    func(inDelivery bool) // the notification that was asked for, or nil
 	toWrite  bool                  // which one that is
+	isBehind bool                  // the last read has taken all that fitted, so more input may have arrived
+	caughtUp func()                // see callAfterRead; or nil
 }
 
 var _ wire = (*pump)(nil)
@@ -43,13 +45,21 @@ func (srv *Server) newPump(c net.Conn, report func(inDelivery bool)) *pump {
 // receive reads from the socket until that fails, or the pump is stopped.
 func (p *pump) receive() {
 	first := make([]byte, smallIn)
+	isBehind := false
 	for room := InputSize; room > 0; {
-		n, err := p.socket.Read(first[:min(room, len(first))])
-		input := first[:n]
-		if n == len(first) && n < room && err == nil {
+		var input []byte
+		var err error
+		if !isBehind {
+			var n int
+			n, err = p.socket.Read(first[:min(room, len(first))])
+			input = first[:n]
+		}
+		mayHaveMore := isBehind || len(input) == len(first)
+		if mayHaveMore && len(input) < room && err == nil {
 			input, err = p.readOn(input, room)
 		}
-		room = p.deliver(input, err)
+		isBehind = len(input) == room && err == nil
+		room = p.deliver(input, isBehind, err)
 	}
 }
 
@@ -80,11 +90,16 @@ func (p *pump) setReadDeadline(at time.Time) {
 }
 
 // deliver takes the result of a read, and waits until there is room for more. It returns that in bytes, or 0 if reading is over.
-func (p *pump) deliver(input []byte, err error) (room int) {
+func (p *pump) deliver(input []byte, isBehind bool, err error) (room int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.in, p.readErr = append(p.in, input...), err
+	p.isBehind = isBehind
 	p.notifyLocked()
+	if p.caughtUp != nil {
+		p.caughtUp()
+		p.caughtUp = nil
+	}
 	for err == nil && !p.stopped {
 		if len(p.in) < InputSize {
 			return InputSize - len(p.in)
@@ -92,6 +107,19 @@ func (p *pump) deliver(input []byte, err error) (room int) {
 		p.taken.Wait()
 	}
 	return 0
+}
+
+// callAfterRead reports whether input may have arrived that was not read yet. If so, it has done called as soon as that is known, which
+// takes up to a millisecond.
+func (p *pump) callAfterRead(done func()) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.isBehind && len(p.in) > 0 {
+		done()
+	} else if p.isBehind {
+		p.caughtUp = done
+	}
+	return p.isBehind
 }
 
 // TryRead implements [buffered].
