@@ -129,3 +129,21 @@ func TestAlarmDuringATurnCausesAnotherTurn(t *testing.T) {
 		}
 	})
 }
+
+func TestStreamThatFillsItsLaneSendsAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		srv, streams := streamsInABubble(t, 1)
+		synctest.Wait()
+		home := srv.loopFor(1)
+		home.token <- struct{}{}
+		defer func() { <-home.token }()
+		w := home.conns[len(streams)].wire
+		rest, _, err := w.write([][]byte{make([]byte, 1<<20)})
+		if len(rest) == 0 || err != nil {
+			t.Fatalf("the first write leaves %d segments: %v", len(rest), err)
+		}
+		if _, _, err := w.write(rest); err != nil {
+			t.Errorf("the rest has to wait for another turn: %v", err)
+		}
+	})
+}
