@@ -212,12 +212,18 @@ func TestRepairWhileAFollowerIsAheadOfItsLeader(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		g := newGroup(t, 3, false)
 		i := slices.IndexFunc(g.members, func(m *member) bool { return m.Status().Role == "leader" })
-		leader, follower := g.members[i], g.members[(i+1)%3]
-		g.members[(i+2)%3].kill() // so only the follower's acknowledgement lets the leader commit
+		leader, follower, third := g.members[i], g.members[(i+1)%3], g.members[(i+2)%3]
+		cutOff := cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{leader.o.Name, follower.o.Name}}
 		getAhead := func(value string) {
 			eventually(t, func() error { // a tick may send the acknowledgement at once
+				third.cluster.Cluster().ClearFaults()
 				follower.do(follower.op(attune.Set, "k", "old"))
-				leader.want("k", "old")
+				third.want("k", "old")
+				time.Sleep(time.Millisecond) // until the leader knows that
+				// Only the follower's acknowledgement lets the leader commit now, and it is held until the leader notices.
+				if _, err := third.cluster.Cluster().Inject(cutOff, cluster.MaxFault); err != nil {
+					t.Fatal(err)
+				}
 				follower.do(follower.op(attune.Set, "k", value))
 				time.Sleep(time.Millisecond)
 				if leader.machine.Applied() >= follower.machine.Applied() {
@@ -238,5 +244,6 @@ func TestRepairWhileAFollowerIsAheadOfItsLeader(t *testing.T) {
 				t.Errorf("%s reads %q, %v; %+v", m.o.Name, got, c.Err, m.Repairs())
 			}
 		}
+		third.cluster.Cluster().ClearFaults()
 	})
 }

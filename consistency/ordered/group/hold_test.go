@@ -77,3 +77,26 @@ func TestSimCostOfWrites(t *testing.T) {
 		}
 	}
 }
+
+// An acknowledgement is held only if the other follower sends one. Otherwise the leader's replica would lag until the next tick.
+func TestSimLeaderDoesNotLagBehindAHeldAcknowledgement(t *testing.T) {
+	for name, third := range map[string]func(vouchSim){
+		"is down":       func(s vouchSim) { s.isolate(s.third) },
+		"is overloaded": func(s vouchSim) { s.third.full = true }, // it may still be the one that confirms the leader's reads
+		"writes, too":   func(s vouchSim) { s.set(s.third, "v") },
+	} {
+		s := newVouchSim(t, broken{}, false)
+		for i := range 5 { // at different times between two ticks
+			s.leader.paused = true // so that all writes are in one entry
+			third(s)
+			s.set(s.writer, "v")
+			s.leader.paused = false
+			s.leader.wake(0)
+			s.run(s.now + group.HoldDelay + oneTrip)
+			if noticed := i > 0; noticed && s.leader.m.Applied() != s.writer.m.Applied() {
+				t.Errorf("the third member %s, and the leader lacks write %d", name, i)
+			}
+			s.run(s.now + group.TickEvery*11/10)
+		}
+	}
+}
