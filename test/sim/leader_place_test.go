@@ -156,7 +156,7 @@ func TestSimPastOfItsPeersDelaysNoLeaderWhoseWritesFail(t *testing.T) {
 	everyLevel(t, orderedLevels[:1], shape{controllers: 3, durable: true}, func(w *world) {
 		time.Sleep(10 * time.Second)
 		const ms = time.Millisecond
-		for turn, delay := range []time.Duration{700 * ms, 700 * ms, 700 * ms, 330 * ms} {
+		for turn, delay := range []time.Duration{700 * ms, 700 * ms, 700 * ms, 300 * ms} {
 			slow := w.mostNeeded()
 			slow.disk.delay.Store(int64(delay))
 			var adding sync.WaitGroup

@@ -66,12 +66,14 @@ func (c *Core) diskFull() error {
 	return c.cfg.DiskFull()
 }
 
+func (c *Core) diskSlow() bool { return c.cfg.DiskSlow != nil && c.cfg.DiskSlow() }
+
 // diskHandicap returns what the disk of a member makes of it as a leader.
 func (c *Core) diskHandicap(id uint64) handicap {
 	var full, slow bool
 	if id == c.cfg.ID {
 		full = c.diskFull() != nil
-		slow = c.cfg.DiskSlow != nil && c.cfg.DiskSlow()
+		slow = c.diskSlow()
 	} else if c.cfg.PeerDisk != nil {
 		full, slow = c.cfg.PeerDisk(id)
 	}
