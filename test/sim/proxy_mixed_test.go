@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy"
+	"github.com/attunekv/attune/proxy/retry"
 	"github.com/attunekv/attune/replica/policy"
 )
 
@@ -205,6 +206,39 @@ func TestSimMixedRoundHaltsAtAnyFailure(t *testing.T) {
 		for _, server := range w.allServers {
 			server.Restart()
 		}
+	})
+}
+
+// The pipeline begins with a read, so it waits no longer than that would alone.
+func TestSimMixedRoundLeavesAControllerThatIsCutOff(t *testing.T) {
+	everyLevel(t, orderedLevels[:1], shape{controllers: 3}, func(w *world) {
+		home := w.follower()
+		c := w.startProxyAt(home).connect()
+		w.must(c.ask(setOf("data", "v")+setOf("n", "1"), "STORED\r\nSTORED\r\n"))
+		w.partition(home)
+		waited := took(func() { w.must(c.ask("get data\r\nincr n 1\r\n", hit("data", "v")+"2\r\n")) })
+		if waited < retry.SlowRead || waited > retry.SlowRead+100*time.Millisecond {
+			w.t.Errorf("the pipeline takes %v", waited)
+		}
+		w.heal()
+		w.awaitHealthy()
+	})
+}
+
+func TestSimReadAfterAWriteUsesTheCache(t *testing.T) {
+	simulateLending(t, advisedLease, shape{}, func(w *world) {
+		p := w.startCachingProxy(nil)
+		c := p.borrowed("k")
+		for _, exchange := range [][2]string{{"get k\r\n", hit("k", "old")}, {"mg k v\r\n", "VA 3\r\nold\r\n"}} {
+			read, reply := exchange[0], exchange[1]
+			p.warm(c, read, reply)
+			before := p.hits()
+			w.must(c.ask(setOf("other", "v")+read, "STORED\r\n"+reply))
+			if p.hits() != before+1 {
+				w.t.Errorf("%q has bypassed the cache", read)
+			}
+		}
+		w.must(c.ask(setOf("k", "new")+"get k\r\n", "STORED\r\n"+hit("k", "new")))
 	})
 }
 
