@@ -23,7 +23,12 @@ func (s *Stream) TryWrite(segments [][]byte) (int, error) {
 	if s.err != nil {
 		return 0, s.err
 	}
-	return s.writeLocked(segments, sizeOf(segments)), nil
+	size := sizeOf(segments)
+	wrote := s.writeLocked(segments, size)
+	if wrote == size && s.notification.toWrite {
+		s.notification = notification{} // it would put s in line for room that it does not need
+	}
+	return wrote, nil
 }
 
 // Flush has all frames sent. If a lane is idle, the caller writes them itself, as far as the socket takes them. It does not wait.
@@ -38,7 +43,7 @@ func (t *Trunk) Flush() {
 }
 
 // Notify calls ready once, as soon as TryRead has input or an error. If toWrite is set, it waits for TryWrite instead; other streams
-// may then wait until the caller writes or closes. A further call replaces this one.
+// may then wait until the caller writes or closes. A further call replaces this one, and a complete TryWrite cancels a wait for room.
 //
 // ready must not block, nor use the trunk. inDelivery is set if a lane calls it for a frame that has arrived: see [Receiver].
 func (s *Stream) Notify(toWrite bool, ready func(inDelivery bool)) {

@@ -78,6 +78,24 @@ func TestTryWritesOfSeveralStreamsShareAWrite(t *testing.T) {
 	})
 }
 
+// With the notification, an idle stream could get to the head of the line, and block the large writes of all others.
+func TestCompleteWriteEndsTheWaitForRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		defer far.Close()
+		trunk, _ := newTrunk(connOf(near), key{}, &account{limit: mediumWindow}, nil)
+		trunk.main.start()
+		defer trunk.Wait()
+		defer trunk.Abort()
+		s, _ := trunk.Open()
+		s.notification = notification{func(bool) { t.Error("a stream without output is told of room") }, true}
+		if n, err := s.TryWrite([][]byte{[]byte("x")}); n != 1 {
+			t.Fatal(n, err)
+		}
+		s.Close()
+	})
+}
+
 // TLS answers a change of keys while it reads. If that waited for the socket, so would an event loop that flushes.
 func TestWritesOfTLSItselfNeitherWaitNorGrow(t *testing.T) {
 	near, far := net.Pipe() // it is never read
