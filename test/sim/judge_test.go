@@ -40,10 +40,10 @@ type objection struct {
 	rule   string
 	at     time.Time
 	detail string
-	// write is set if the objection is void provided that a crash or an expulsion may have cost this version.
-	write attune.Version
-	key   string
-	level consistency.Level
+	// writes is set if the objection is void provided that a crash or an expulsion may have cost one of these versions.
+	writes []attune.Version
+	key    string
+	level  consistency.Level
 	// orphan is set if the objection is void provided that the map has given up this shard.
 	orphan *shardLedger
 }
@@ -160,7 +160,7 @@ func (w witness) evictedLocked(ev *replica.Event) {
 	case v.newest > v.version: // this replica has missed the newer version, and sees only its removal
 	default:
 		o := w.objection(noCause, v, "no replica has proposed it")
-		o.write = v.version
+		o.writes = []attune.Version{v.version}
 		w.objections = append(w.objections, o)
 	}
 }
@@ -389,9 +389,9 @@ func (w witness) requireDestroyed(v *versionLedger) {
 	replacedByItsClient := w.plan.serversEach > 0 && v.newest > v.version
 	if len(v.lostBy) == 0 && !v.keepsReplacedValue() {
 		o := w.objection(notDestroyed, v, "the newest version is %d", v.newest)
-		o.write = v.version
+		o.writes = []attune.Version{v.version}
 		if replacedByItsClient {
-			o.write = v.newest
+			o.writes = v.laterChanges()
 		}
 		if mayBeSwept {
 			o.orphan = w.shard

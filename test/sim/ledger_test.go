@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -71,6 +72,11 @@ func (v *versionLedger) keepsReplacedValue() bool {
 		}
 	}
 	return slices.ContainsFunc(v.deleted, missed)
+}
+
+// laterChanges returns the versions of the key's writes and deletes that are newer than v, in no order.
+func (v *versionLedger) laterChanges() []attune.Version {
+	return slices.DeleteFunc(slices.Collect(maps.Keys(v.spreads)), func(change attune.Version) bool { return change <= v.version })
 }
 
 // followsLateChange reports whether v keeps the value of an earlier change that was revoked because of a horizon.

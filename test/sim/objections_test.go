@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/report/loss"
 	"github.com/attunekv/attune/lab/history"
@@ -44,10 +45,14 @@ func (s *story) mayHaveLost(a alarm) bool {
 	return false
 }
 
-// mayHaveCost reports whether a crash or an expulsion before an objection may have cost the write that it names.
+// mayHaveCost reports whether a crash or an expulsion before an objection may have cost one of the writes that it names.
 func (s *story) mayHaveCost(o objection, commands history.History) bool {
+	return slices.ContainsFunc(o.writes, func(write attune.Version) bool { return s.mayHaveCostWrite(o, write, commands) })
+}
+
+func (s *story) mayHaveCostWrite(o objection, write attune.Version, commands history.History) bool {
 	return slices.ContainsFunc(s.risks, func(r risk) bool {
-		i := slices.IndexFunc(r.only[o.key], func(c change) bool { return c.version == uint64(o.write) })
+		i := slices.IndexFunc(r.only[o.key], func(c change) bool { return c.version == uint64(write) })
 		if i < 0 || s.load.clock(o.at) < r.lostAt {
 			return false
 		}

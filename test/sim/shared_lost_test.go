@@ -73,6 +73,32 @@ func TestSimExcuseOfTheRecordOfAnExpelledController(t *testing.T) {
 	})
 }
 
+// n1 deletes records from a shared server while it is cut off, and dies. These values are lost, even if a later set is on its way to
+// the replica that notices it.
+func TestSimExcuseOfARecordThatALostDeleteHasRemoved(t *testing.T) {
+	cluster := coldTrio
+	cluster.level, cluster.sharers = causal, 3
+	judged(t, cluster, func(s *story, _ witness) {
+		for _, key := range []string{"deleted", "deleted-and-set", "set"} {
+			s.execute(s.n(2), history.Set, key)
+		}
+		s.began = s.load.now()
+		s.split(s.n(1))
+		s.execute(s.n(1), history.Delete, "deleted")
+		s.execute(s.n(1), history.Delete, "deleted-and-set")
+		s.kill(s.n(1))
+		s.crashed = s.load.now()
+		s.split(s.n(2))
+		s.execute(s.n(3), history.Set, "deleted-and-set")
+		s.execute(s.n(3), history.Set, "set")
+		s.excuseEpisode()
+		n2 := s.witnessAt(s.n(2)).holder
+		s.excuses("a lost delete", s.acceptsLoss(n2, "deleted"))
+		s.excuses("a lost delete before a set", s.acceptsLoss(n2, "deleted-and-set"))
+		s.rejects("a set that is not lost", s.acceptsLoss(n2, "set"))
+	})
+}
+
 // n1 overwrites records on the server that it shares with n2, and dies before a peer has these changes. The server must get
 // the older values back from n3.
 func TestSimRepairsReplaceRecordsOfLostWrites(t *testing.T) {
