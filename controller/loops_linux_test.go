@@ -13,7 +13,9 @@ import (
 // A loop that waits for its clients itself still lets the garbage collector and new connections in.
 func TestLoopWithOneThread(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	n := start(t, testConfig(t))
+	cfg := testConfig(t)
+	cfg.Threads = 1
+	n := start(t, cfg)
 	c := dial(t, n)
 	c.set("n", []byte("0"))
 	time.Sleep(150 * time.Millisecond)

@@ -19,6 +19,7 @@ import (
 	"github.com/attunekv/attune/internal/files/filewatch"
 	"github.com/attunekv/attune/internal/resource/heaplimit"
 	"github.com/attunekv/attune/internal/resource/limits"
+	"github.com/attunekv/attune/internal/resource/threads"
 	"github.com/attunekv/attune/internal/resource/timeslice"
 )
 
@@ -136,6 +137,11 @@ func serve(s settings.Settings, read func() (settings.Settings, error), stopSign
 	if listening != nil {
 		listening(node.Addrs())
 	}
+	adapting, useAllThreads := context.WithCancel(context.Background())
+	defer useAllThreads()
+	if s.AdaptsThreads() {
+		go threads.Adapt(adapting)
+	}
 	var failed error
 	var signalled time.Time // when the first signal arrived
 	for stopping := false; !stopping; {
@@ -167,6 +173,7 @@ func serve(s settings.Settings, read func() (settings.Settings, error), stopSign
 			failed, stopping = nil, false
 		}
 	}
+	useAllThreads() // for the handover
 	closed := make(chan error, 1)
 	go func() { closed <- node.Close(context.Background()) }()
 	for done := false; !done; {

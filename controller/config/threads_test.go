@@ -1,6 +1,11 @@
 package config
 
-import "testing"
+import (
+	"runtime"
+	"testing"
+
+	"github.com/attunekv/attune/consistency"
+)
 
 func TestFilesGetASecondThread(t *testing.T) {
 	for _, tc := range []struct {
@@ -21,5 +26,38 @@ func TestFilesGetASecondThread(t *testing.T) {
 		if got := c.MaxProcs(tc.available); got != tc.want {
 			t.Errorf("%+v: got %d", tc, got)
 		}
+	}
+}
+
+func TestWhoAdaptsThreads(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(*Config)
+		want   bool
+	}{
+		"in memory":      {func(*Config) {}, true},
+		"memcached":      {func(c *Config) { c.Backend = "memcached://127.0.0.1:11211" }, true},
+		"threads":        {func(c *Config) { c.Threads = 4 }, false},
+		"data-dir":       {func(c *Config) { c.DataDir = "/data" }, false},
+		"pebble":         {func(c *Config) { c.Backend = "pebble:///data" }, false},
+		"a named pebble": {func(c *Config) { c.KeyspaceBackends = map[string]string{"disk": "pebble:///data"} }, false},
+		"auth-file":      {func(c *Config) { c.AuthFile = "/users" }, false},
+		"no cluster":     {func(c *Config) { c.Level = consistency.Eventual }, false},
+	} {
+		c := Default()
+		c.Level = consistency.Linearizable
+		tc.change(&c)
+		if got := c.AdaptsThreads(); got != tc.want {
+			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}
+
+// Statistics and the budget of open files count the loops long after these have started.
+func TestEventLoopsOutlastAChangeOfThreads(t *testing.T) {
+	c := Default()
+	before := c.EventLoops()
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(before + 1))
+	if now := c.EventLoops(); now != before {
+		t.Errorf("%d loops have become %d", before, now)
 	}
 }
