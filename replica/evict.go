@@ -14,6 +14,19 @@ func (r *Replica) Resize(memoryLimit, hotCache int64) {
 	r.Values.ResizeHot(hotCache)
 }
 
+// Protect is [policy.Policy.Protect]. Over an external backend it first lists all keys. Errors: those of [Replica.Scan].
+func (r *Replica) Protect(ctx context.Context, selects func(key []byte) bool) error {
+	if r.Immediate() {
+		return r.Policy.Protect(selects, nil)
+	}
+	return r.Policy.Protect(selects, func(each func(attune.Key)) error {
+		return r.Values.Keys(ctx, func(text []byte) bool {
+			each(attune.Key{Text: text, Hash: r.Hash(text)})
+			return true
+		})
+	})
+}
+
 // Dead advances a cyclic pass over the index by n entries, and appends to out a removal for each entry that is
 // flushed, or expired at now (unix milliseconds). With tombstones it appends nothing: see Free. It ends early after
 // one round, and never proposes an entry twice.

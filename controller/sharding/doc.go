@@ -51,7 +51,7 @@
 //	settle.go       waits until such a change may begin
 //	inventory.go    collects the limits and the items of all controllers
 //	forecast.go     what the change would evict; estimate.go: the same for a dry run
-//	migration.go    the steps of a change of a keyspace
+//	migration.go    the steps of a change of a keyspace; migration_protect.go: the items that it must not evict
 //	reshard.go      the two-phase commit from one shard to several; reshard_coordinator.go: its coordinator
 //	copy_memory.go  makes room for the copies, for migration_memory.go and reshard_memory.go
 //	copier.go       copies the items; keytexts.go: their keys; changes.go: the keys that change meanwhile

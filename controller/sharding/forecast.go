@@ -235,6 +235,7 @@ func (f *forecast) misfit() (_ *demand, need float64) {
 	}
 	evicts, copied := sourceEvicts(f.conf, f.from, f.to), 1.0
 	switch {
+	case gainsProtection(f.conf, f.from, f.to): // all items must fit
 	case f.adds(): // the source may evict all its other items first
 		copied = min(f.kept()[f.from.Prefix]*f.stocks[f.from.Prefix].Data/max(f.copies.Data, 1), 1)
 	case f.replaces() && evicts && f.from.Backend == f.to.Backend, !f.replaces() && !f.lasting(f.to):
@@ -258,11 +259,25 @@ func (f *forecast) misfit() (_ *demand, need float64) {
 	return nil, 0
 }
 
+// checkProtected returns an error if the source of a new keyspace cannot keep the items that this one is to protect.
+func (f *forecast) checkProtected() error {
+	if !f.adds() || !gainsProtection(f.conf, f.from, f.to) {
+		return nil
+	}
+	all, kept := f.stocks[f.from.Prefix], f.kept()[f.from.Prefix]
+	protected := max(f.copies.Data/max(all.Data, 1), f.copies.Items/max(all.Items, 1))
+	if kept >= 1 || protected <= kept*(1-1.0/copyMargin) {
+		return nil
+	}
+	return fmt.Errorf("the items do not fit twice: those of keyspace %s must not be evicted, and are %.0f%% of keyspace %s, which can keep only %.0f%% of its items during the copy; "+
+		"lower the option memory, or give the cache more room", f.to.Name(), 100*protected, f.from.Name(), 100*kept)
+}
+
 // check returns an error with the remedy if the change can be seen to fail.
 func (f *forecast) check() error {
 	d, need := f.misfit()
 	if d == nil {
-		return nil
+		return f.checkProtected()
 	}
 	where, remedy := "memory", "raise memory-limit"
 	switch d.kind {
@@ -288,7 +303,7 @@ func (f *forecast) shareThatFits() int {
 	trial.change, trial.copies = copying(f.before, &after, f.prefix), f.copies.Times(1+1.0/copyMargin)
 	const step = 5
 	for trial.to.Memory = step; trial.to.Memory < 100 && after.Spaces.Table().Check() == nil; trial.to.Memory += step {
-		if d, _ := trial.misfit(); d == nil {
+		if d, _ := trial.misfit(); d == nil && trial.checkProtected() == nil {
 			return trial.to.Memory
 		}
 	}

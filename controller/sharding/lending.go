@@ -30,6 +30,9 @@ func (mgr *Manager) divide(m *placement.Map) {
 		if space == nil || space.First != number {
 			continue
 		}
+		if isTarget := m.Spaces.OfShard(number) == nil; isTarget && !makesRoom(m) {
+			continue
+		}
 		_, held := mgr.openOf(space)
 		if len(held) == 0 {
 			continue
@@ -116,10 +119,15 @@ func (mgr *Manager) expectCopies(of resource, space *placement.Space, share floa
 	return expected, of.kind == room.Disk
 }
 
-// nextSpaces returns the keyspaces by which memory is divided. From the beginning of a migration, the keyspace "" gives up
+// makesRoom reports whether m has a migration whose target takes room from other keyspaces.
+func makesRoom(m *placement.Map) bool {
+	return m.Migration != nil && m.Migration.Step >= roomStep(m.Migration)
+}
+
+// nextSpaces returns the keyspaces by which memory is divided. While a migration makes room, the keyspace "" gives up
 // the share of a new keyspace, or gets that of a removed one.
 func nextSpaces(m *placement.Map) placement.Spaces {
-	if m.Migration != nil {
+	if makesRoom(m) {
 		return m.Migration.Spaces
 	}
 	return m.Spaces

@@ -56,6 +56,7 @@ func (p *Policy) Idle(anyAge bool) func(*index.Entry) bool {
 	}
 	return func(e *index.Entry) bool {
 		oldAndUnread := e.Uses() == 0 && !oldBefore.Young(e.UsedAt())
-		return oldAndUnread || e.Idle(now) > inUseFor
+		isIdle := oldAndUnread || e.Idle(now) > inUseFor
+		return isIdle && !p.protects(e, now)
 	}
 }

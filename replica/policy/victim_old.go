@@ -50,7 +50,7 @@ func (sel *selection) searchOld(victims []candidate) []candidate {
 		case sel.cutoff.Young(used):
 			search.oldest = min(search.oldest, used)
 			return
-		case e.Hash() == sel.spare || sel.p.freeable(e):
+		case e.Hash() == sel.spare || sel.p.freeable(e) || sel.p.protects(e, sel.now):
 			return
 		}
 		known := slices.ContainsFunc(victims[:sampled], func(c candidate) bool { return c.hash == e.Hash() })

@@ -15,11 +15,12 @@ import (
 
 // The steps of the coordinator of a resharding, and of each controller in a migration.
 const (
-	reshardSteps    = 8
-	reshardCopied   = 2 // after this step, all items have been copied once
-	reshardHolds    = 3 // after this step, commands are held
-	migrationSteps  = 7
-	migrationCopied = 2 // after this step, the copies follow the changes of the source
+	reshardSteps     = 8
+	reshardCopied    = 2 // after this step, all items have been copied once
+	reshardHolds     = 3 // after this step, commands are held
+	migrationSteps   = 7
+	migrationHasRoom = 1 // after this step, the source has evicted for the copies
+	migrationCopied  = 2 // after this step, the copies follow the changes of the source
 )
 
 // Without data-dir, the coordinator dies while commands are held, and the rest is no majority.

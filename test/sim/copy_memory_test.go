@@ -117,8 +117,8 @@ func TestSimCopiesStayWithinTheMemoryLimit(t *testing.T) {
 func (w *world) outgrow(change func() error) {
 	w.t.Helper()
 	added := keys("added", 250)
-	w.onStep.Store(new(func(m *machine, _ config.Change, step int) {
-		if m == w.n(1) && step == 0 {
+	w.onStep.Store(new(func(m *machine, c config.Change, step int) {
+		if m == w.n(1) && step == map[config.Change]int{config.Migration: migrationHasRoom}[c] {
 			time.Sleep(time.Second) // the peers have checked, too
 			w.pour(m, added, strings.Repeat("v", 100_000), 1, 0)
 		}
