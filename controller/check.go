@@ -52,7 +52,7 @@ func checkDataDir(cfg *Config) (warnings []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if text, lines := cfg.Declaration().Difference(keyspaces, cfg.Sharded()); text != "" {
+	if text, lines := cfg.Difference(keyspaces, cfg.Sharded()); text != "" {
 		warnings = append(warnings, text+"\n    "+strings.Join(lines, "\n    "))
 	}
 	return warnings, nil

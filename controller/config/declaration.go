@@ -45,6 +45,24 @@ func (d Declaration) Table() keyspace.Table {
 	return t
 }
 
+// Difference is [Declaration.Difference] for the newest settings. If the data directory keeps the map of the cluster, the
+// settings need not repeat its number of shards.
+func (c *Config) Difference(cluster keyspace.Table, hasMap bool) (text string, lines []string) {
+	d := c.Declaration()
+	if keepsMap := hasMap && c.StateDir() != "" && !c.DataIsDisposable; keepsMap && d.differsOnlyInShards(cluster) {
+		return "", nil
+	}
+	return d.Difference(cluster, hasMap)
+}
+
+// differsOnlyInShards reports whether d would describe a cluster if the keyspace "" had its number of shards.
+func (d Declaration) differsOnlyInShards(cluster keyspace.Table) bool {
+	cluster = slices.Clone(cluster)
+	cluster.Find("").Shards = d.Table().Find("").Shards
+	text, _ := d.Difference(cluster, true)
+	return text == ""
+}
+
 // Difference explains how d differs from the complete table of a cluster, or contradicts itself, and which holds. lines
 // are the settings that end the difference. Both are empty if there is none. hasMap tells whether the cluster has a map of shards.
 func (d Declaration) Difference(cluster keyspace.Table, hasMap bool) (text string, lines []string) {

@@ -66,3 +66,24 @@ func TestAdvisedLinesEndEveryDifference(t *testing.T) {
 		}
 	}
 }
+
+func TestDataDirNeedsNoLineForTheShards(t *testing.T) {
+	grown := keyspace.Table{}.Complete("linearizable", 16)
+	for name, c := range map[string]struct {
+		config  Config
+		cluster keyspace.Table
+		warns   bool
+	}{
+		"data-dir":         {Config{DataDir: "d", Shards: 1}, grown, false},
+		"an older number":  {Config{DataDir: "d", Shards: 4}, grown, false},
+		"no data-dir":      {Config{Shards: 1}, grown, true},
+		"disposable files": {Config{DataDir: "d", DataIsDisposable: true, Shards: 1}, grown, true},
+		"another level":    {Config{DataDir: "d", Shards: 1}, keyspace.Table{}.Complete("causal", 16), true},
+		"another keyspace": {Config{DataDir: "d", Shards: 1}, keyspace.Table{{Prefix: "s:"}}.Complete("linearizable", 16), true},
+	} {
+		c.config.Level = consistency.Linearizable
+		if text, _ := c.config.Difference(c.cluster, true); (text != "") != c.warns {
+			t.Errorf("%s: got %q", name, text)
+		}
+	}
+}
