@@ -206,7 +206,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	if len(r.jobs) == 0 {
 		return nil, fmt.Errorf("no workload is called %s; there are %s", strings.Join(o.Workloads, ", "), strings.Join(Workloads(), ", "))
 	}
-	evicted := r.evictions()
+	evicted, shards := r.evictions(), r.shardCount()
 	for _, j := range r.jobs {
 		j.rec.Begin()
 	}
@@ -221,8 +221,12 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	r.survey(ctx)
 	r.progress("judging", 1)
 	lossy := r.evictions() > evicted
+	divided := r.noteDivision(shards)
 	r.judge(ctx, lossy, faults)
 	report := r.report(faults, problems, lossy)
+	if divided {
+		report.Notes = append(report.Notes, dividedNote)
+	}
 	if left := r.remove(ctx); left != nil {
 		report.Notes = append(report.Notes, fmt.Sprintf("keys that contain %s may be left: %v", r.prefix, left))
 	}

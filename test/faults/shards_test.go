@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -17,6 +18,7 @@ import (
 	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/lab/testbed"
+	"github.com/attunekv/attune/lab/verify"
 	"github.com/attunekv/attune/test/attunetest"
 )
 
@@ -87,6 +89,43 @@ func TestReshardUnderLoad(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// Each new shard continues above the versions of the only one, so writes of different keys get the same version.
+func TestVerifyJudgesARunThroughAResharding(t *testing.T) {
+	beside(t)
+	s := start(t, attunetest.ClusterOptions{Level: linearizable})
+	o := verify.Defaults()
+	targets, level, _, err := verify.Discover([]string{s.Nodes[0].Listen}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	o.Targets, o.Level, o.Time, o.Conns = targets, level, attunetest.Patience, 12
+	o.Workloads = []string{"register", "cas", "expire", "mixed"}
+	ctx, enough := context.WithCancel(t.Context())
+	var answered atomic.Int64
+	o.Progress = func(p verify.Progress) { answered.Store(p.Answered) }
+	awaitCommands := func() {
+		for before := answered.Load(); answered.Load() < before+2000 && ctx.Err() == nil; {
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
+	var operator sync.WaitGroup
+	operator.Go(func() {
+		defer enough()
+		awaitCommands()
+		s.reshard(s.Nodes[1], 4, 2)
+		awaitCommands()
+	})
+	report, err := verify.Run(ctx, o)
+	enough()
+	operator.Wait()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if report.Verdict != verify.Held || len(report.Notes) != 1 {
+		t.Errorf("%s\n%v", report.Reasons(), report.Notes)
 	}
 }
 
