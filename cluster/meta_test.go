@@ -18,7 +18,7 @@ func TestMembersAreReachable(t *testing.T) {
 		{":9090", "nonsense", ":9090"},
 	} {
 		words := meta{listen: c.addr, admin: c.addr, peer: c.peer}
-		if m := words.member("n2", true, false); m.Listen != c.want || m.Admin != c.want {
+		if m := words.member("n2", words.reach(), true, false); m.Listen != c.want || m.Admin != c.want {
 			t.Errorf("%s of a controller with the peer address %s: %s and %s, want %s", c.addr, c.peer, m.Listen, m.Admin, c.want)
 		}
 	}
