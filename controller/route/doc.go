@@ -17,6 +17,7 @@
 //
 //	remote.go          the sender, and its retries
 //	remote_choice.go   which holder the sender tries first
+//	remote_spread.go   linearizable reads at a follower, which go to the leader if that fails
 //	remote_serve.go    the receiver
 //	remote_wire.go     the format of requests and responses
 //	remote_holders.go  deadlines that keep a late request from being executed

@@ -92,8 +92,8 @@ func (rt *Router) MissingQuorum(table *Table, number int) error {
 //
 // Writes at linearizable and sequential also go to the first holder, because it should be the leader. Other commands
 // prefer the zone of this controller. Each connection ranks equally good holders in an order of its own, which spreads
-// the reads of a hot key, and sends the sub-batches of one batch to few controllers. Linearizable reads are not spread:
-// each needs the leader anyway.
+// the reads of a hot key, and sends the sub-batches of one batch to few controllers. For linearizable reads, spreadRead
+// does that.
 //
 // At causal and eventual a connection stays with its holder, as a change costs a round trip. If that holder is in another
 // zone, nearer is a ready holder in this zone. Otherwise nearer is 0.
@@ -133,6 +133,25 @@ func (rt *Router) chooseHolder(table *Table, sub *subBatch, connection *Position
 		return current.id, best.id
 	}
 	return current.id, 0
+}
+
+// spreadRead returns the holder for a sub-batch that may be tentative: the one that the connection ranks highest among those that
+// are as good as its usual holder.
+func (rt *Router) spreadRead(table *Table, sub *subBatch, connection *Positions) uint64 {
+	var few [8]holder
+	holders := rt.appendHolders(few[:0], table, sub.number)
+	i := slices.IndexFunc(holders, func(h holder) bool { return h.id == sub.usual })
+	if i < 0 || sub.usual == rt.id {
+		return sub.usual
+	}
+	best := sub.usual
+	for _, h := range holders {
+		isAsGood := h.fitness == ready && h.near == holders[i].near && table.assigned(sub.number, h.id)
+		if isAsGood && h.id != rt.id && connection.score(h.id) > connection.score(best) && !rt.avoided.has(h.id) {
+			best = h.id
+		}
+	}
+	return best
 }
 
 // score returns the pseudo-random rank of a controller for this connection. The highest score is preferred.

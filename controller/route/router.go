@@ -33,6 +33,7 @@ type Router struct {
 	id         uint64 // of this controller
 	peers      holderStates
 	returns    returnLimit
+	avoided    avoided
 	spread     atomic.Uint64 // counts the connections that have chosen a holder
 	forwarding workers.Pool  // runs the requests to peers
 	executing  atomic.Int64  // number of requests from peers that are in progress

@@ -61,16 +61,63 @@ func (w *world) servers(at *machine, holders []*machine) (served []*machine) {
 
 var hopLevels = []consistency.Level{linearizable, sequential, eventual}
 
-// The reads of a hot key at a controller without a replica go to all holders, or at linearizable to the leader.
+// The reads of a hot key at a controller without a replica go to all holders.
 func TestSimForwardedReadsAreSpread(t *testing.T) {
 	everyLevel(t, hopLevels, shape{controllers: 4, replicas: 3, keyspaces: `"" shards=1`}, func(w *world) {
 		holders := w.holders(w.firstShard())
-		want := holders
-		if w.level == linearizable {
-			want = holders[:1]
+		if got := w.servers(w.except(holders...)[0], holders); !slices.Equal(got, holders) {
+			w.t.Errorf("%v have served the reads, want %v", got, holders)
 		}
-		if got := w.servers(w.except(holders...)[0], holders); !slices.Equal(got, want) {
-			w.t.Errorf("%v have served the reads, want %v", got, want)
+	})
+}
+
+// The leader needs no particular follower, so forwarded reads must not wait until one counts as silent. None of them is stale.
+func TestSimForwardedReadsDoNotWaitForAFollower(t *testing.T) {
+	const longest = 120 * time.Millisecond // a silent holder is given up after 450 ms
+	for name, fault := range map[string]func(w *world, follower, at *machine){
+		"killed":                  func(w *world, follower, _ *machine) { w.kill(follower) },
+		"paused":                  func(w *world, follower, _ *machine) { w.freeze(follower) },
+		"cut off from the sender": func(w *world, follower, at *machine) { w.breakLink(follower, at) },
+		"cut off from the other holders": func(w *world, follower, at *machine) {
+			for _, m := range w.except(follower, at) {
+				w.breakLink(follower, m)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			everyLevel(t, []consistency.Level{linearizable}, shape{controllers: 4, replicas: 3, keyspaces: `"" shards=1`}, func(w *world) {
+				holders := w.holders(w.firstShard())
+				at, leader := w.bystander(holders...), w.named(w.firstShard().Leader)
+				w.awaitReadyPeers(at)
+				w.fill(leader, "k", 1, "first")
+				fault(w, w.except(at, leader)[0], at)
+				for i := range 150 {
+					value := fmt.Sprint("v", i)
+					w.say(leader, setOf("k0", value), "STORED\r\n")
+					began := time.Now()
+					out := w.do(at, history.Op{Kind: history.Get, Key: "k0"})
+					if took := time.Since(began); out.Value != value || took > longest {
+						w.t.Fatalf("read %d returns %v after %v, want %s", i, out, took, value)
+					}
+					time.Sleep(time.Duration(i) * time.Millisecond)
+				}
+				w.heal()
+			})
+		})
+	}
+}
+
+// Whichever holder a connection prefers, exactly one client wins the renewal of a stale item.
+func TestSimForwardedReadsWinOneCacheLease(t *testing.T) {
+	everyLevel(t, []consistency.Level{linearizable}, shape{controllers: 4, replicas: 3, keyspaces: `"" shards=1`}, func(w *world) {
+		at := w.bystander(w.holders(w.firstShard())...)
+		w.awaitReadyPeers(at)
+		for range 12 {
+			w.say(at, "ms k 1\r\nv\r\n", "HD\r\n")
+			w.say(at, "mg k v\r\n", "VA 1\r\nv\r\n")
+			w.say(at, "md k I\r\n", "HD\r\n")
+			w.say(at, "mg k v\r\n", "VA 1 X W\r\nv\r\n")
+			w.say(at, "mg k v\r\n", "VA 1 Z X\r\nv\r\n")
 		}
 	})
 }
