@@ -68,6 +68,25 @@ func hasRoom(controller uint64, m *placement.Map, shard int, reports map[uint64]
 	return within(total, limit)
 }
 
+// hasSpare reports whether a controller would evict nothing for a replica of a shard, beside those that m gives it.
+func hasSpare(controller uint64, m *placement.Map, shard int, reports map[uint64]status.Report) bool {
+	const mostPercent = 93 // a 16th of the memory is not lent
+	var present, planned, percent int64
+	for _, number := range m.Space(shard).Numbers() {
+		own := reports[controller].Replicas[number]
+		present, percent = present+own.Size(), max(percent, own.Full)
+		if number != shard && !holds(controller, &m.Shards[number-1]) {
+			continue
+		}
+		var largest int64
+		for _, r := range reports {
+			largest = max(largest, r.Replicas[number].Size())
+		}
+		planned += largest
+	}
+	return percent*planned <= mostPercent*present
+}
+
 func holds(controller uint64, sh *placement.Shard) bool {
 	return slices.ContainsFunc(sh.All(), func(s placement.Assignment) bool { return s.ID == controller })
 }
