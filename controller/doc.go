@@ -17,6 +17,7 @@
 //	inspect.go     commands about the controller as a whole; dump.go: lists of keys
 //	stats*.go      the stats command; rusage_*.go: the CPU time of the process
 //	discovery.go   the list of controllers for clients
+//	members.go     the same for proxies
 //	salvage.go     recovers the items of a damaged data directory
 //	top.go         the monitor of attune top; keylog.go: the commands watch and stats detail
 //

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/transport/mux"
+	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/internal/transport/rawio"
 	"github.com/attunekv/attune/proxy/retry"
 )
@@ -54,6 +55,14 @@ func openLink(ctx context.Context, to *controller, as login) (l *link, err error
 	if trunk := to.trunkForLinks(); trunk != nil {
 		err = l.openStream(trunk)
 		if err == nil {
+			l.conn, err = to.logIn(ctx, l.stream, as)
+		}
+		return l, err
+	}
+	if to.mustIdentify() {
+		l.stream, err = to.openTrunk(ctx, network.Dialer(to.port.proxy.o.Net))
+		if err == nil {
+			l.socket = l.stream
 			l.conn, err = to.logIn(ctx, l.stream, as)
 		}
 		return l, err

@@ -14,7 +14,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/address"
 )
 
@@ -27,7 +26,7 @@ const (
 
 // endpoint is where a controller listens.
 type endpoint struct {
-	addr string // as in the settings; a certificate must be valid for its host
+	addr string // as in the settings or the list of members; a certificate must be valid for its host
 	ip   string // one address of that host; empty for a unix socket
 }
 
@@ -40,31 +39,46 @@ func (pt *port) followAll(ctx context.Context) {
 		stop context.CancelFunc
 	}
 	known := make(map[endpoint]followed)
-	for pause := time.Duration(0); ; pause = lookupEvery { // after a reload, some are known before the first lookup
-		listed := pt.listed()
-		var all []*controller
-		for _, e := range listed {
+	for nextLookup := time.After(0); ; { // after a reload, some are known before the first lookup
+		l, listed := lineup{from: pt.roster.Load()}, pt.listed()
+		learned := pt.shortlisted(l.from, listed)
+		all := slices.Concat(listed, learned)
+		isList := len(listed) > 1 // a single controller is only the way into the cluster
+		if !isList {
+			pt.proxy.sortByPreference(all)
+		}
+		for _, e := range all {
+			isLearned := slices.Contains(learned, e)
 			if _, found := known[e]; !found {
 				c := &controller{endpoint: e, port: pt, recheck: make(chan struct{}, 1)}
+				c.isLearned.Store(isLearned) // before it connects
 				its, stop := context.WithCancel(ctx)
 				known[e] = followed{c, stop}
 				following.Go(func() { c.follow(its) })
 				following.Go(func() { c.probe(its) })
 			}
-			all = append(all, known[e].controller)
+			known[e].isLearned.Store(isLearned)
+			l.controllers = append(l.controllers, known[e].controller)
 		}
-		pt.setControllers(all)
+		if isList {
+			l.preferred = l.controllers[:len(listed)]
+		}
+		pt.setLineup(l)
 		maps.DeleteFunc(known, func(e endpoint, f followed) bool {
-			gone := !slices.Contains(listed, e)
+			gone := !slices.Contains(all, e)
 			if gone {
 				f.stop()
 			}
 			return gone
 		})
-		if !sleep.For(ctx, pause) {
+		select {
+		case <-ctx.Done():
 			return
+		case <-pt.mustRelist:
+		case <-nextLookup:
+			pt.lookUpAll(ctx)
+			nextLookup = time.After(lookupEvery)
 		}
-		pt.lookUpAll(ctx)
 	}
 }
 
@@ -74,7 +88,7 @@ type name struct {
 	failing   bool
 }
 
-// listed returns all known endpoints in the order of preference.
+// listed returns the known endpoints of the settings in the order of preference.
 func (pt *port) listed() (all []endpoint) {
 	for _, n := range pt.names {
 		all = append(all, n.endpoints...)

@@ -49,19 +49,13 @@ func (c *controller) lastProbe() probed {
 // enough to tell.
 func (c *controller) admits() bool { return c.state().isReady() && c.lastProbe().refusal == nil }
 
-// isWithin reports whether the round trip of c exceeds the shortest one by at most so many margins.
-func (c *controller) isWithin(margins int, shortest time.Duration) bool {
-	p := c.lastProbe()
+// isWithin reports whether the round trip exceeds the shortest one by at most so many margins.
+func (p probed) isWithin(margins int, shortest time.Duration) bool {
 	return p.measured && p.roundTrip <= shortest+time.Duration(margins)*(shortest/2+sameDistance)
 }
 
 // probeSoon asks for a probe.
-func (c *controller) probeSoon() {
-	select {
-	case c.recheck <- struct{}{}:
-	default:
-	}
-}
+func (c *controller) probeSoon() { signal(c.recheck) }
 
 // probe opens a connection now and then, as for a new client, until ctx ends. The standing connection cannot tell whether that
 // works, as it outlasts a change of the password or the CA.
@@ -138,8 +132,20 @@ func (c *controller) measure(ctx context.Context, open network.DialFunc, access 
 	return roundTrip, err
 }
 
+// openForProbe opens a connection like that of a new link. If access has a user, that must be the proxy's own.
+func (c *controller) openForProbe(ctx context.Context, open network.DialFunc, access client.Access) (net.Conn, error) {
+	if access.User == "" || !c.mustIdentify() {
+		return c.dialWith(ctx, open, access, func(conn net.Conn) net.Conn { return conn })
+	}
+	stream, err := c.openTrunk(ctx, open)
+	if err != nil {
+		return nil, err
+	}
+	return c.logIn(ctx, stream, login{})
+}
+
 func (c *controller) timeRoundTrips(ctx context.Context, open network.DialFunc, access client.Access) (time.Duration, error) {
-	conn, err := c.dialWith(ctx, open, access, func(conn net.Conn) net.Conn { return conn })
+	conn, err := c.openForProbe(ctx, open, access)
 	if err != nil {
 		return 0, err
 	}

@@ -34,6 +34,8 @@ type Port struct {
 	Listeners []net.Listener // one for each IP address of its host
 	// Controllers are host:port or unix:PATH, after tls: if they use TLS. A host name stands for all of its addresses.
 	Controllers []string
+	// Learns lets the port also use the other members of their cluster.
+	Learns bool
 }
 
 // Options configure a Proxy.
@@ -50,7 +52,7 @@ type Options struct {
 	Memory int64
 	// Timeout is the time after which a command fails. If it is 0, the times of package retry decide.
 	Timeout time.Duration
-	// Debts is where the keys of failed writes outlast the process. If it is nil, a stop forgets them.
+	// Debts is where the keys of failed writes, and the members that ports have learned, outlast the process. If it is nil, a stop forgets them.
 	Debts *debtfile.Dir
 	// Cache is the memory for copies of items, in bytes; 0 means none. Such copies need Linux, or a LeaseClock.
 	Cache int64
@@ -130,6 +132,9 @@ func (p *Proxy) Serve(ctx context.Context) {
 	p.follow(running, &following)
 	for _, pt := range p.ports {
 		following.Go(func() { pt.payAll(running) })
+		if p.o.Debts != nil {
+			following.Go(func() { pt.storeRosters(running) })
+		}
 	}
 	<-ctx.Done()
 	close(p.stopping)
@@ -198,6 +203,10 @@ func (p *Proxy) follow(ctx context.Context, following *sync.WaitGroup) {
 	for _, pt := range p.ports {
 		following.Go(func() { pt.followAll(ctx) })
 		following.Go(func() { pt.start(ctx) })
+		if pt.learns {
+			following.Go(func() { pt.learn(ctx) })
+			following.Go(func() { pt.measureMembers(ctx) })
+		}
 	}
 }
 

@@ -19,9 +19,11 @@ var _ reload.Proxy = (*Proxy)(nil)
 func (p *Proxy) Controllers() reload.State {
 	state := reload.State{Seed: p.seed}
 	for _, pt := range p.ports {
-		saved := reload.Port{Listener: pt.name()}
+		saved := reload.Port{Listener: pt.name(), Roster: pt.saveRoster()}
 		for _, c := range pt.all() {
-			saved.Controllers = append(saved.Controllers, c.save())
+			if !c.isLearned.Load() {
+				saved.Controllers = append(saved.Controllers, c.save())
+			}
 		}
 		if c := pt.current.Load(); c != nil {
 			saved.Current, saved.Serves = c.save(), c.state().isReady()
@@ -62,12 +64,15 @@ func saveSlot(id attune.WriteID) reload.Slot { return reload.Slot{ID: id.Slot, R
 
 func restoreSlot(s reload.Slot) attune.WriteID { return attune.WriteID{Slot: s.ID, Round: s.Round} }
 
-// restore gives a new port the lookups and the choice of the former program, so that its clients neither wait nor move.
+// restore gives a new port the lookups, the members and the choice of the former program, so that its clients neither wait nor move.
+// Without such a port, it takes the members from the state directory.
 func (pt *port) restore(former []reload.Port) {
 	i := slices.IndexFunc(former, func(saved reload.Port) bool { return saved.Listener == pt.name() })
 	if i < 0 {
+		pt.readRoster()
 		return
 	}
+	pt.restoreRoster(former[i].Roster)
 	pt.former = endpoint{former[i].Current.Address, former[i].Current.IP}
 	for _, c := range former[i].Controllers {
 		if at := slices.Index(pt.addrs, c.Address); at >= 0 {

@@ -50,7 +50,7 @@ func TestProxyRefusesSettings(t *testing.T) {
 		"127.0.0.1:11211":                   "is also in the list of controllers",
 		"--listen :7 127.0.0.1:7":           "is also in the list of controllers",
 		"--listen tls:127.0.0.1:1 a:1":      "TLS only towards the controllers",
-		"--listen :1?namespace=shop a:1":    "the only one is to=CONTROLLER",
+		"--listen :1?namespace=shop a:1":    "the only ones are to=CONTROLLER and only-listed",
 		"--timeout 800 a:1":                 "--timeout: want a duration",
 		"--timeout 8ms a:1":                 "--timeout: want 0 or at least 100ms",
 		"--memory-limit 1MiB a:1":           "--memory-limit: want at least 4MiB",

@@ -229,7 +229,8 @@ func startAttuneProxy(b *testing.B, binary string, args []string) (listen string
 	must(b, err)
 	line := slices.Concat(defaultGC, []string{binary, "proxy", "--listen", listen, "--admin", admin, "--log-level", "warn"}, args)
 	cmd := exec.CommandContext(b.Context(), line[0], line[1:]...)
-	cmd.Env, cmd.Stderr = testbed.Environment(), os.Stderr
+	// The proxy must stay at the controller that it is given. Release 0.10.0 ignores the variable, and would refuse a flag.
+	cmd.Env, cmd.Stderr = append(testbed.Environment(), "ATTUNE_PROXY_ONLY_LISTED=true"), os.Stderr
 	exited, err := testbed.Launch(cmd)
 	must(b, err)
 	b.Cleanup(func() { <-exited })

@@ -117,6 +117,23 @@ func (d *Dir) New(owner Owner) *File {
 	return &File{Owner: owner, Path: filepath.Join(d.path, owner.fileName()), dir: d}
 }
 
+// ReadFile returns the content of a small file that has no debts.
+func (d *Dir) ReadFile(name string) ([]byte, error) { return os.ReadFile(filepath.Join(d.path, name)) }
+
+// ReplaceFile writes such a file, or removes it if data is empty. A crash leaves the old content, or the new one. The file does not
+// count for the limit.
+func (d *Dir) ReplaceFile(name string, data []byte) (err error) {
+	if path := filepath.Join(d.path, name); len(data) == 0 {
+		err = os.Remove(path)
+	} else {
+		err = replace(path, data)
+	}
+	if err != nil {
+		return err
+	}
+	return storedir.Sync(d.path)
+}
+
 // Bytes returns the size of all files.
 func (d *Dir) Bytes() int64 { return d.used.Load() }
 

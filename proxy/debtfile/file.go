@@ -50,22 +50,30 @@ func (f *File) Replace(records []Record) error {
 	if len(records) == 0 {
 		return f.remove()
 	}
-	data, tmp := encode(records), f.Path+tmpSuffix
+	data := encode(records)
 	growth := int64(len(data)) - f.size
 	if growth > 0 && f.dir.Bytes()+growth > f.dir.limit {
 		return ErrFull
 	}
-	_, err := writeSynced(tmp, os.O_TRUNC, data)
-	if err == nil {
-		err = os.Rename(tmp, f.Path)
-	}
-	if err != nil {
-		_ = os.Remove(tmp) // so does the next start
+	if err := replace(f.Path, data); err != nil {
 		return err
 	}
 	f.resize(int64(len(data)))
 	f.isNameSynced = false
 	return f.syncName()
+}
+
+// replace gives a file another content in one step. It does not sync the directory.
+func replace(path string, data []byte) error {
+	tmp := path + tmpSuffix
+	_, err := writeSynced(tmp, os.O_TRUNC, data)
+	if err == nil {
+		err = os.Rename(tmp, path)
+	}
+	if err != nil {
+		_ = os.Remove(tmp) // otherwise the next replacement overwrites it
+	}
+	return err
 }
 
 // remove needs no sync: a file that returns has only debts that are paid.

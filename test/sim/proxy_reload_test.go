@@ -90,7 +90,7 @@ func (w *world) reloadOften(ctx context.Context, o proxy.Options, reloads *atomi
 			o.Former.Clients[i].Conn = programConn{c.Conn.(programConn).Conn, now}
 			c.Conn.(programConn).Conn.SetReadDeadline(time.Time{})
 		}
-		o.Ports = []proxy.Port{{Listeners: []net.Listener{now}, Controllers: o.Ports[0].Controllers}}
+		o.Ports = []proxy.Port{{Listeners: []net.Listener{now}, Controllers: o.Ports[0].Controllers, Learns: o.Ports[0].Learns}}
 		p := proxy.New(o)
 		w.tasks.Go(func() { p.Serve(running) })
 		handOver := func(state reload.State) error {

@@ -47,7 +47,7 @@ func (w *world) runProxies(port int, run func(ctx context.Context, o proxy.Optio
 		l, err := w.client.Listen(fmt.Sprint("127.9.1.1:", 11211+100*(port-clientPort)+i))
 		w.must(err)
 		o := proxy.Options{
-			Ports: []proxy.Port{{Listeners: []net.Listener{l}, Controllers: controllers}}, MaxConns: 1000, Memory: 64 << 20, Net: w.client,
+			Ports: []proxy.Port{{Listeners: []net.Listener{l}, Controllers: controllers, Learns: true}}, MaxConns: 1000, Memory: 64 << 20, Net: w.client,
 			IsLocal: func(ip string) bool { return ip == home.ip.String() }, Log: zap.NewNop(),
 		}
 		w.tasks.Go(func() { run(ctx, o) })

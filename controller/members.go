@@ -1,0 +1,52 @@
+package controller
+
+import (
+	"cmp"
+	"encoding/binary"
+	"hash/fnv"
+	"net"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/server"
+	"github.com/attunekv/attune/protocol"
+)
+
+// A proxy learns the other controllers from one of them: see docs/design/proxy.md.
+
+// portID returns [protocol.Announcement.ID]. It is 0 if clusterHash is, as this controller then belongs to no cluster.
+func portID(clusterHash, portHash uint64) uint64 {
+	if clusterHash == 0 {
+		return 0
+	}
+	h := fnv.New64a()
+	h.Write(binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, clusterHash), portHash))
+	return max(1, h.Sum64())
+}
+
+// named returns the addresses of all members that have not left for good, and a hash of them. The caller must not change the list.
+// Unlike the list for clients, it does not change when a controller fails or restarts.
+func (d *discovery) named(c *cluster.Cluster) (all serverList, version uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.updateLocked(c.Members())
+	return d.known, d.knownHash
+}
+
+// listMembers answers [protocol.MembersCommand].
+func (n *Node) listMembers(r server.Inspection) {
+	c := n.env.Cluster.Load()
+	if c == nil || !r.IsStream() {
+		r.RespondText("ERROR")
+		return
+	}
+	all, version := n.discovery.named(c)
+	list := protocol.MemberList{ID: portID(c.Hash(), r.PortHash()), Version: version}
+	_, secure := r.Client()
+	for _, s := range all.of(portKind{secure: secure, scope: r.PortScope()}) {
+		m := protocol.Member{Address: net.JoinHostPort(s.Host, s.Port), IP: cmp.Or(s.IP, s.Host)}
+		if m.Check() == nil && len(list.Members) < protocol.MaxMembers {
+			list.Members = append(list.Members, m)
+		}
+	}
+	r.RespondText(list.Line())
+}
