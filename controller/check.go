@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/sharding"
+	"github.com/attunekv/attune/internal/servers/oldfleet"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -88,6 +89,9 @@ func checkAccess(cfg *Config) (warnings []string, err error) {
 			return nil, err
 		}
 		warnings, requiresLogin = all.Warnings(), !all.Anonymous()
+		if all.HasApplications() && movesAllKeys(cfg.WarmFrom) {
+			warnings = append(warnings, "auth-file has a key for applications, but warm-from has no namespace: its servers would get the commands of every application; add namespace=NAME to the URL")
+		}
 	}
 	if restriction := cfg.AdminAccess(requiresLogin).Restriction(); restriction != "" {
 		warnings = append(warnings, restriction)
@@ -99,6 +103,16 @@ func checkAccess(cfg *Config) (warnings []string, err error) {
 		warnings = append(warnings, config.NoWatch)
 	}
 	return warnings, nil
+}
+
+// movesAllKeys reports whether a value of warm-from names old servers without a namespace.
+func movesAllKeys(warmFrom string) bool {
+	fleet, err := oldfleet.Open(warmFrom)
+	if err != nil { // there are none
+		return false
+	}
+	defer fleet.Close()
+	return fleet.Namespace == ""
 }
 
 // checkBackend checks the URL of a backend and its files. Its servers need not be running.

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
@@ -297,6 +298,10 @@ func TestDeployNamesWhatIsExported(t *testing.T) {
 				cfg.TLS, cfg.AuthFile = certificates, users
 				cfg.Backend = "memcached://" + simnet.FreeAddr(t) // that it is down is exported too
 			})
+			for range 3 {
+				time.Sleep(3 * time.Second)
+				dial(t, nodes[0]).ask(login("a", "wrong"), "CLIENT_ERROR authentication failure\r\n")
+			}
 			attunetest.Eventually(t, "all know all", func() bool {
 				all.scrape(t, nodes[0])
 				all.scrape(t, nodes[1])

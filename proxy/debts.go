@@ -1,9 +1,12 @@
 package proxy
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/attunekv/attune/internal/access/namespace"
 )
 
 // If a write fails that was to discard the value of its key, the port owes the removal of that value. This file has these debts in memory,
@@ -175,27 +178,45 @@ func (all *debts) some(limit int) map[login][]debt {
 	return found
 }
 
-// find adds the debts for a key to found. Two logins may have the same namespace, so those of all logins count.
-func (all *debts) find(key []byte, found map[login][]debt) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	for as, keys := range all.byLogin {
+// debtView has the debts that may concern the keys of one user.
+type debtView struct {
+	all  *debts
+	user string // as the controllers know it
+	own  string // the user of the proxy, which stands for the logins without one
+}
+
+// includes reports whether a login may have the same keys as v.user. Only two applications surely have not: any other login may get its
+// namespace from the controllers' port.
+func (v debtView) includes(as login) bool {
+	other := cmp.Or(as.user, v.own)
+	if other == v.user {
+		return true
+	}
+	a, b := namespace.OfUser(v.user), namespace.OfUser(other)
+	return a.Overlaps(b)
+}
+
+// find adds the debts for a key to found.
+func (v debtView) find(key []byte, found map[login][]debt) {
+	v.all.mu.Lock()
+	defer v.all.mu.Unlock()
+	for as, keys := range v.all.byLogin {
 		owed, known := keys[string(key)]
-		if known {
+		if known && v.includes(as) {
 			found[as] = append(found[as], debt{string(key), owed})
 		}
 	}
 }
 
-// has reports whether any login has a debt for a key.
-func (all *debts) has(key []byte) bool {
-	if all.count.Load() == 0 {
+// has reports whether there is a debt for a key.
+func (v debtView) has(key []byte) bool {
+	if v.all.count.Load() == 0 {
 		return false
 	}
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	for _, keys := range all.byLogin {
-		if _, known := keys[string(key)]; known {
+	v.all.mu.Lock()
+	defer v.all.mu.Unlock()
+	for as, keys := range v.all.byLogin {
+		if _, known := keys[string(key)]; known && v.includes(as) {
 			return true
 		}
 	}

@@ -106,10 +106,10 @@ func (s *session) payFirst(commands []command) {
 	keys := pt.keys.Load().(protocol.Keys)
 	for i := range commands {
 		if keys == protocol.EventualKeys && commands[i].isTextGet() { // that level allows a miss, so nothing is gained by waiting
-			commands[i].skipKeys(pt.debts.has)
+			commands[i].skipKeys(s.debts().has)
 		}
 	}
-	due := pt.debtsOf(commands)
+	due := s.debts().of(commands)
 	if len(due) == 0 {
 		return
 	}
@@ -125,29 +125,35 @@ func (s *session) payFirst(commands []command) {
 		s.delay.note()
 	}
 	for i := range commands {
-		pt.withholdOldValues(&commands[i], keys)
+		s.withholdOldValues(&commands[i], keys)
 	}
 }
 
 // withholdOldValues fails a command if it needs a value that the port has yet to remove. In a text multi-get, only such keys fail, and
 // look like misses, as in the other dialects. At an error, python-memcached would lose all keys, and then stay away for 30 s. But a
 // value that may stay for good must not look missing.
-func (pt *port) withholdOldValues(c *command, keys protocol.Keys) {
-	unpaid := slices.Concat(slices.Collect(maps.Values(pt.debtsOf([]command{*c})))...)
+func (s *session) withholdOldValues(c *command, keys protocol.Keys) {
+	unpaid := slices.Concat(slices.Collect(maps.Values(s.debts().of([]command{*c})))...)
 	mayStay := keys == protocol.AnyKeys && slices.ContainsFunc(unpaid, debt.mayLeaveValue)
 	switch {
 	case len(unpaid) == 0:
 	case c.isTextGet() && c.hasSeveralKeys() && !mayStay:
-		pt.proxy.counts.countFailure(oldValue)
-		c.skipKeys(pt.debts.has)
+		s.port.proxy.counts.countFailure(oldValue)
+		c.skipKeys(s.debts().has)
 	default:
 		c.Fail(oldValue)
 	}
 }
 
-// debtsOf returns the debts for the values that pending commands could return or change. It returns each debt once, however often
+// debts returns those that may concern the keys of the session.
+func (s *session) debts() debtView {
+	own := s.port.proxy.o.Access.User
+	return debtView{all: s.port.debts, user: cmp.Or(s.login.user, own), own: own}
+}
+
+// of returns the debts for the values that pending commands could return or change. It returns each debt once, however often
 // the commands name its key.
-func (pt *port) debtsOf(commands []command) map[login][]debt {
+func (v debtView) of(commands []command) map[login][]debt {
 	found, seen := make(map[login][]debt), make(map[string]bool)
 	for i := range commands {
 		if !commands[i].Pending() {
@@ -155,9 +161,9 @@ func (pt *port) debtsOf(commands []command) map[login][]debt {
 		}
 		for op := range protocol.OpsOf(commands[i].request) {
 			key := op.Key.Text
-			if needsValue(op) && !seen[string(key)] && pt.debts.has(key) {
+			if needsValue(op) && !seen[string(key)] && v.has(key) {
 				seen[string(key)] = true
-				pt.debts.find(key, found)
+				v.find(key, found)
 			}
 		}
 	}

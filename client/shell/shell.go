@@ -24,6 +24,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/internal/files/userinput"
 )
 
@@ -90,7 +91,7 @@ func newShell(ctx context.Context, o Options) *shell {
 	sh.out, sh.colourOut = bufio.NewWriter(o.Out), colours(o.Out)
 	sh.err, sh.colourErr = o.Err, colours(o.Err)
 	sh.outIsTerminal = isTerminal(o.Out)
-	sh.onlyAdmin = o.Admin != "" && !o.ServersNamed
+	sh.onlyAdmin = o.Admin != "" && !o.ServersNamed && namespace.OfUser(o.Access.User) == ""
 	if o.Timeout > 0 {
 		sh.client.Timeout = o.Timeout
 	}

@@ -134,7 +134,7 @@ func TestWatchStaysInTheNamespace(t *testing.T) {
 func TestCommandsForTheWholeClusterRefuseANamespace(t *testing.T) {
 	t.Parallel()
 	a := startApplications(t, "--consistency", "linearizable", "--shards", "2", "--enable-faults")
-	const refusal = "this address has the namespace shop"
+	const refusal = "this address or login has the namespace shop"
 	for _, command := range []string{
 		"top", "verify --time 1s", "keyspace set logins: max-ttl=1s", "keyspace remove logins:", "keyspace cancel", "shards 4", "leader transfer",
 		"join " + a.narrow, "fault clear", "recover --force-new-cluster", "leave",

@@ -26,7 +26,7 @@ func (e *engines) members(listed []cluster.Member) (all []status.Member) {
 }
 
 func (e *engines) member(m cluster.Member) status.Member {
-	info := status.Member{Name: m.Name, State: stateOf(m), Listen: m.Listen, ListenAlso: m.ListenAlso, Admin: m.Admin, Version: m.Release}
+	info := status.Member{Name: m.Name, State: stateOf(m), Listen: m.Listen, ListenAlso: m.ListenAlso, Admin: m.Admin, Version: m.Release, Protocol: m.Protocol}
 	info.Stalled = info.State == status.Failed && m.DiskSlow
 	if e.gossip != nil {
 		info.Comparison = e.comparison(m)

@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"io"
+
+	"github.com/attunekv/attune/internal/access/namespace"
 )
 
 // Keys executes the commands that clients send over HTTP. Its methods are
@@ -13,9 +15,9 @@ import (
 type Keys interface {
 	// Operator returns the Executor of a client without restrictions. remote is the client's address.
 	Operator(remote string) Executor
-	// Login returns the Executor of a user. It returns [ErrLogin] if the login is rejected, and another error if the
+	// Login returns the Executor of a user, and the namespace into which that puts the keys. It returns [ErrLogin] if the login is rejected, and another error if the
 	// password could not be checked.
-	Login(ctx context.Context, remote, user, password string) (Executor, error)
+	Login(ctx context.Context, remote, user, password string) (Executor, namespace.Prefix, error)
 	// Anonymous reports whether memcache clients need not log in.
 	Anonymous() bool
 	// MaxValue is the size of the largest value, in bytes.

@@ -53,6 +53,7 @@ var (
 	batchedDesc  = prometheus.NewDesc("attune_socket_calls_batched", "1 if the socket calls of many clients are made together. 0 where the system refuses that, as with gVisor or a used up fs.aio-max-nr: commands then cost more CPU.", nil, nil)
 	shakesDesc   = prometheus.NewDesc("attune_tls_handshakes_total", "TLS handshakes of clients: full, resumed (cheaper) or failed.", []string{"result"}, nil)
 	loginsDesc   = prometheus.NewDesc("attune_logins_total", "Logins of clients, accepted and rejected.", []string{"result"}, nil)
+	failingDesc  = prometheus.NewDesc("attune_failing_login_machines", "Machines from which the logins of a user keep failing; absent if there are none.", []string{"user"}, nil)
 	usersDesc    = prometheus.NewDesc("attune_auth_file_ok", "1 if the newest content of auth-file is in use; absent without auth-file.", nil, nil)
 	borrowedDesc = prometheus.NewDesc("attune_batch_memory_bytes", "Memory that connections have borrowed for long batches, and for replies that are not read yet.", nil, nil)
 )

@@ -17,7 +17,7 @@ import (
 // In the first phase of a move, each controller passes the commands of its clients to the old servers, and the cluster
 // stores none of their keys. So clients of the cluster and clients of the old servers see one cache.
 
-var errPassing = errors.New("not executed: these keys are still on the servers of warm-from; use the address of their namespace")
+var errPassing = errors.New("not executed: these keys are still on the servers of warm-from; use the login or the address of their namespace")
 
 // passage is the state of the first phase: commands are passed, then held, then released for good.
 type passage struct {

@@ -1,5 +1,5 @@
-// Package namespace implements the option namespace, which gives a listen address keys of its own: a client's key k is
-// stored as NAME:k. The key is translated where it enters or leaves the cluster, at a client's connection and at the old
+// Package namespace gives an application keys of its own, by its login or by the option namespace of a listen address: a client's
+// key k is stored as NAME:k. The key is translated where it enters or leaves the cluster, at a client's connection and at the old
 // servers of a move. Keyspaces, users, peers and files see only stored keys.
 package namespace
 

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/attunekv/attune/internal/transport/protonum"
 )
 
 // Member is a controller as one of its cluster knows it.
@@ -15,6 +17,8 @@ type Member struct {
 	Version string      `json:"version,omitempty"` // of its program, if it announces one
 	Admin   string      `json:"admin"`
 	Listen  string      `json:"listen"`
+	// Protocol says what its program can do. It is 0 if that is not known.
+	Protocol protonum.Number `json:"protocol,omitempty"`
 	// RoundTrip is the time of a ping from this controller, in nanoseconds in JSON. It is 0 if it is not known.
 	RoundTrip time.Duration `json:"round_trip,omitempty"`
 	// ListenAlso is a second address for clients: with TLS if Listen has none, or without.

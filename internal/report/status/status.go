@@ -117,4 +117,5 @@ const (
 	RecentLoss         TroubleKind = "recent_loss"
 	WrongClock         TroubleKind = "wrong_clock"
 	FarLeader          TroubleKind = "far_leader"
+	LoginsFail         TroubleKind = "logins_fail"
 )

@@ -21,14 +21,15 @@ func InShell(cmd *cobra.Command, at shell.Target) {
 }
 
 // Namespace returns the namespace of the address for clients that a command with [AddAdminFlags] was given. It is empty
-// if that address has none, or if the command was given only an admin address. Namespace fails if it cannot tell.
+// if that address has none, or if the command was given only an admin address. The user of an application has its namespace at any
+// address. Namespace fails if it cannot tell.
 func Namespace(cmd *cobra.Command) (namespace.Prefix, error) {
 	if at, ok := cmd.Context().Value(shellKey{}).(shell.Target); ok {
 		return prefixOf(at.Namespace())
 	}
 	f := cmd.Flags()
 	if !f.Changed("server") { // the address from a configuration file is one without a namespace
-		return "", nil
+		return namespace.OfUser(f.Lookup("user").Value.String()), nil
 	}
 	o := shell.Options{Servers: settings.List(f.Lookup("server").Value.String()), Admin: f.Lookup("admin").Value.String(), ServersNamed: true}
 	o.Token, o.TLS = CredentialFiles(f)
@@ -60,5 +61,5 @@ func OutsideNamespace(cmd *cobra.Command, in namespace.Prefix) error {
 	if in == "" {
 		return nil
 	}
-	return fmt.Errorf("this address has the namespace %s, but %s concerns the whole cluster: give an address without a namespace, or only --admin", in.Name(), cmd.CommandPath())
+	return fmt.Errorf("this address or login has the namespace %s, but %s concerns the whole cluster: give an address and a user without a namespace, or only --admin", in.Name(), cmd.CommandPath())
 }

@@ -70,7 +70,8 @@ MEMORY-LIMIT is each controller's setting.
 
 A line with WARNING needs your attention, although the cluster counts as ok. For example, it names a
 leader that is much farther from its peers than these are from each other, or a controller whose
-auth-file has other names or rights. Passwords are not compared.
+auth-file has other names or rights. Passwords are not compared. If the logins of a user keep
+failing, as those of a proxy with a revoked password do, the first line says so, too.
 
 At linearizable and sequential, show prints the leader, the term and the position of the log. For
 each member, it prints the role and the replication lag, in log entries. Only the leader knows the
@@ -253,10 +254,19 @@ func (s *clusterState) print(out io.Writer, asJSON, again bool) error {
 	return err
 }
 
+// headline returns the end of the first line. A cluster can be well while an application has no cache.
+func (s *clusterState) headline() string {
+	loginsFail := slices.ContainsFunc(s.Troubles, func(t status.Trouble) bool { return t.Kind == status.LoginsFail })
+	if loginsFail && s.Status == "ok" {
+		return "ok, but logins fail"
+	}
+	return s.Status
+}
+
 // text writes s as text.
 func (s *clusterState) text(out *strings.Builder) {
 	own := s.own
-	fmt.Fprintf(out, "%s, as %s sees it: %s\n", own.Level, own.Name, s.Status)
+	fmt.Fprintf(out, "%s, as %s sees it: %s\n", own.Level, own.Name, s.headline())
 	s.Degraded.Text(out)
 	for _, w := range s.Warnings {
 		fmt.Fprintln(out, "WARNING", w)
