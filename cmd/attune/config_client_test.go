@@ -129,6 +129,26 @@ func TestBareCommandsUseTheFileOfThePackage(t *testing.T) {
 	}
 }
 
+func TestBareCommandsFindTheProxyOfTheMachine(t *testing.T) {
+	defer func(usual string) { connect.PackageConfig = usual }(connect.PackageConfig)
+	check := func() {
+		for line, uses := range map[string]bool{"show": true, "cli": true, "import": true, "snapshot restore f": true, "show -s 127.0.0.1:2": false, "leader": false} {
+			cmd, args, _ := newRootCommand().Find(strings.Fields(line))
+			if err := errors.Join(cmd.ParseFlags(args), connect.UseConfig(cmd)); err != nil {
+				t.Fatal(err)
+			}
+			if server := cmd.Flag("server").Value.String(); strings.Contains(server, "unix:/proxy") != uses {
+				t.Errorf("%s goes to %s", line, server)
+			}
+		}
+	}
+	connect.PackageConfig = file(t, "client-server = unix:/proxy\n")
+	check()
+	connect.PackageConfig += ".absent"
+	t.Setenv("ATTUNE_CLIENT_SERVER", "unix:/proxy")
+	check()
+}
+
 // With --server, a command ignores the file of ATTUNE_CONFIG. So the command that show advises must name that file.
 func TestAdvisedFlagsGiveAccess(t *testing.T) {
 	secure := "tls:" + attunetest.FreeAddr(t)

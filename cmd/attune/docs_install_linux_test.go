@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/test/attunetest"
 )
 
-// The machines of docs/guide/install.md are loopback addresses here. This machine has all of them, so each controller is
+// The machines of docs/topics/by-hand.md are loopback addresses here. This machine has all of them, so each controller is
 // given its name. TestRelease runs the same blocks as a service, with the user of the package.
 func TestOneFileForAllMachines(t *testing.T) {
 	t.Parallel()
@@ -22,7 +22,7 @@ func TestOneFileForAllMachines(t *testing.T) {
 	if lines := strings.Count(text, "\n"); lines > 8 {
 		t.Errorf("the file has %d lines", lines)
 	}
-	s.run(t, markedBlock(t, page, "the secrets"))
+	s.run(t, markedBlock(t, "docs/topics/by-hand.md", "the secrets"))
 	var machines [][]string // their environments
 	start := func(host string) {
 		path := file(t, strings.NewReplacer("10.0.0.", s.net, "/etc/attune", s.dir, "/var/lib/attune", t.TempDir()).Replace(text))
@@ -67,22 +67,6 @@ func TestOneFileForAllMachines(t *testing.T) {
 	text = strings.Replace(text, "10.0.0.3", "10.0.0.3,10.0.0.4", 1)
 	start("4")
 	want(3, "get greeting", "hello")
-}
-
-// A new controller gets a copy of the file of a running one.
-func TestLinesOfAnApplicationFitAnyMachine(t *testing.T) {
-	t.Parallel()
-	s := newStage(t)
-	s.run(t, "attune certs 10.0.0.4\n")
-	block := markedBlock(t, "docs/topics/add-application.md", "its namespace")
-	_, listen, _ := strings.Cut(block, "listen = ")
-	listen, _, _ = strings.Cut(listen, "\n")
-	listen = strings.NewReplacer(":8000", ":0", ":8001", ":0", "10.0.0.", "192.0.2.").Replace(listen) // no machine has these addresses
-	p := startServe(t, "--name", s.net+"4", "--tls-dir", s.dir+"/certs", "--listen", listen)
-	attunetest.Eventually(t, "the controller is ready", func() bool {
-		_, _, code := run(t, "", "ready", "--admin", p.admin, "--tls-ca", s.dir+"/certs/ca.crt")
-		return code == 0
-	})
 }
 
 func TestMemoryLimitAboveTheMachineGetsAWarning(t *testing.T) {

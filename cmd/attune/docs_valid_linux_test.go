@@ -75,7 +75,7 @@ func TestManualSettingsAreValid(t *testing.T) {
 		t.Skip(err)
 	}
 	s := newStage(t)
-	s.run(t, markedBlock(t, "docs/guide/install.md", "the secrets")+"attune certs n1 tls\ncp certs/* .\n")
+	s.run(t, markedBlock(t, "docs/topics/by-hand.md", "the secrets")+"attune certs n1 tls\ncp certs/* .\n")
 	here := strings.NewReplacer("10.0.0.", s.net, "cache.example.com", s.net+"1", "/etc/attune", s.dir,
 		"/var/lib/attune", t.TempDir(), "/data/", t.TempDir()+"/", "/FILE", s.dir+"/file", "FILE", s.dir+"/file")
 	check := func(text string, args ...string) {

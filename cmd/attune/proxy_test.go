@@ -71,7 +71,7 @@ func TestProxyRefusesSettings(t *testing.T) {
 }
 
 func TestProxyExamplesAreValid(t *testing.T) {
-	examples := textOf(t, "../../docs/guide/install.md") + textOf(t, "../../docs/topics/namespaces.md")
+	examples := "```properties\n" + markedBlock(t, "docs/topics/by-hand.md", "a proxy for all keys") + "```" + textOf(t, "../../docs/topics/namespaces.md")
 	for _, block := range regexp.MustCompile("(?s)```properties\n(.*?)```").FindAllStringSubmatch(examples, -1) {
 		keys := regexp.MustCompile(`(?m)^(tls-ca|user|password-file) .*\n|tls:`) // they name files of another machine
 		if _, err := resolveProxy([]string{"--config", file(t, keys.ReplaceAllString(block[1], ""))}); err != nil {

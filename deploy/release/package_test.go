@@ -212,9 +212,10 @@ func install(t *testing.T, deb, files string) {
 	// The file for all machines, of which this is the only one. Root makes the secrets, and the service reads them.
 	alone := strings.NewReplacer("10.0.0.1,10.0.0.2,10.0.0.3", "127.0.0.7", "10.0.0.1", "127.0.0.7", "until attune ready;", "until attune ready || [ $((i+=1)) = 120 ];")
 	step := func(mark string) string {
-		return alone.Replace(blockOf(t, "docs/guide/install.md", "<!-- "+mark+" -->"))
+		return alone.Replace(blockOf(t, "docs/topics/by-hand.md", "<!-- "+mark+" -->"))
 	}
-	run("cat /etc/attune/config.ini >/shipped; cat >>/etc/attune/config.ini <<END\n" + step("the file of all machines") + "expect = 1\nEND")
+	shared := alone.Replace(blockOf(t, "docs/guide/install.md", "<!-- the file of all machines -->"))
+	run("cat /etc/attune/config.ini >/shipped; cat >>/etc/attune/config.ini <<END\n" + shared + "expect = 1\nEND")
 	if shown := run(step("the secrets") + step("on each machine")); !strings.Contains(shown, "tls:127.0.0.7:8000") {
 		t.Errorf("attune show prints\n%s", shown)
 	}
@@ -222,9 +223,14 @@ func install(t *testing.T, deb, files string) {
 	run("echo s3cret | {\n" + blockOf(t, "docs/topics/security.md", "adds a user") + "}")
 	want(`echo s3cret >/shop.password
 		until attune set shop:k v --user shop --password-file /shop.password 2>/dev/null || [ $((i+=1)) = 60 ]; do sleep 1; done`, "STORED")
-	checkApplicationProxy(t, alone, run, want)
+	checkApplicationProxy(run, want)
 	run("attune certs n1\n" + blockOf(t, "docs/topics/security.md", "here on n1:") + blockOf(t, "docs/topics/security.md", "Tokens control access:"))
 	run("setpriv --reuid attune --regid attune --clear-groups attune serve --check --tls-dir /etc/attune/certs --admin-token-file /etc/attune/certs/token")
+	run("systemctl disable --now attune; cat /shipped >/etc/attune/config.ini; rm -r /etc/attune/certs /var/lib/attune/*")
+
+	// The same by the commands of the guide.
+	run("attune init 127.0.0.7 --memory-limit 256MiB; attune install <cluster/127.0.0.7.tar; until attune ready || [ $((i+=1)) = 120 ]; do sleep 1; done")
+	want("stat -c '%U %G %a' /etc/attune/certs/users; attune set greeting hello", "root attune 640\nSTORED")
 	run("systemctl disable --now attune; cat /shipped >/etc/attune/config.ini; rm -r /etc/attune/certs /var/lib/attune/*")
 
 	// The cluster on one machine.
@@ -270,22 +276,16 @@ func install(t *testing.T, deb, files string) {
 	want("ls /etc/attune /var/lib/attune /var/log/attune 2>/dev/null || :; getent passwd attune || :", "/etc/attune:\nn0.ini\nn1.ini\nn2.ini\nproxy-shop.ini")
 }
 
-// checkApplicationProxy follows docs/topics/add-application.md for a new application, in a cluster whose addresses the replacer gives.
-func checkApplicationProxy(t *testing.T, addresses *strings.Replacer, run func(command string) string, want func(command, out string)) {
-	step := func(mark string) string {
-		block := addresses.Replace(blockOf(t, "docs/topics/add-application.md", "<!-- "+mark+" -->"))
-		return regexp.MustCompile(`(?:warm-from|tls-dir) = .*\n|, tls:10\.[\d.:]+`).ReplaceAllString(block, "")
-	}
-	run("useradd --user-group shop; useradd --user-group wiki; cat >>/etc/attune/config.ini <<END\n" + step("its namespace") + "END")
-	run("sed -i /^shop:/d /etc/attune/certs/users; rm /shop.password\n" + step("its user"))
-	run("systemctl restart attune; until attune ready || [ $((i+=1)) = 120 ]; do sleep 1; done")
-	run("install certs/ca.crt .; cat >/etc/attune/proxy-shop.ini <<END\n" + step("its proxy's settings") + "END\n" + step("its proxy"))
+// checkApplicationProxy follows docs/topics/add-application.md for a new application with a group.
+func checkApplicationProxy(run func(command string) string, want func(command, out string)) {
+	run("useradd --user-group shop; useradd --user-group wiki; attune app add shop | attune install --group shop")
+	run("attune set greeting hello -s unix:/run/attune-proxy-shop.sock")
 
 	const get = " attune get greeting -s unix:/run/attune-proxy-shop.sock"
 	as := func(user string) string { return "setpriv --reuid " + user + " --regid " + user + " --init-groups" }
 	want(as("shop")+get+"; attune get shop:greeting", "hello\nhello")
 	want(as("wiki")+get+" 2>&1 | sed -n 's/.*\\(permission denied\\).*/\\1/p'", "permission denied")
-	want(as("shop")+" cat /etc/attune/certs/password /etc/attune/certs/shop.password 2>/dev/null || :", "")
+	want(as("shop")+" cat /etc/attune/certs/password /etc/attune/proxy-shop.ini 2>/dev/null || :", "")
 	want("systemctl reload 'attune-proxy@*.service'; "+as("shop")+get, "hello")
 	want("systemctl kill -s KILL attune-proxy@shop; "+as("shop")+get, "hello")
 }

@@ -29,7 +29,7 @@ func UseConfig(cmd *cobra.Command) error {
 	}
 	file := usedConfig(f)
 	if file == "" {
-		return nil
+		return useClientServer(f, os.Getenv(settings.EnvName(settings.ClientServer)))
 	}
 	serving := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	settings.AddFlags(serving)
@@ -47,6 +47,9 @@ func UseConfig(cmd *cobra.Command) error {
 	s.fillLogin(f)
 	needsTLS := f.Lookup("user").Value.String() != "" || strings.Contains(f.Lookup("server").Value.String(), "tls:")
 	server := s.clientAddress(needsTLS)
+	if named := s.Client[settings.ClientServer]; named != "" && !usesAdmin(f) && !addressGiven(f) {
+		server = clientPort{address: named, secure: strings.HasPrefix(named, address.TLSPrefix)}
+	}
 	s.fillTLS(f, server)
 	for _, token := range []string{s.AdminTokenFile, s.AdminReadTokenFile} {
 		if _, err := os.ReadFile(token); err == nil { // many commands work without one
@@ -60,6 +63,14 @@ func UseConfig(cmd *cobra.Command) error {
 		_ = f.Lookup("admin").Value.Set(s.adminAddress()) // any text is valid
 	}
 	return f.Lookup("server").Value.Set(server.address)
+}
+
+// useClientServer makes server, which may be empty, the default of a command that works as a memcache client.
+func useClientServer(f *pflag.FlagSet, server string) error {
+	if server == "" || usesAdmin(f) || addressGiven(f) {
+		return nil
+	}
+	return f.Lookup("server").Value.Set(server)
 }
 
 func addressGiven(f *pflag.FlagSet) bool { return f.Changed("server") || f.Changed("admin") }

@@ -64,4 +64,7 @@ func (c *command) parse(file, text string) (lines settingLines, values map[strin
 
 // clientKeys are the keys of a configuration file that only client commands use. Each supplies the default of a
 // flag, as its environment variable does: client-user, for example, is the default of --user.
-var clientKeys = []string{"client-user", "client-password-file", "client-tls-ca", "client-tls-cert", "client-tls-key"}
+var clientKeys = []string{ClientServer, "client-user", "client-password-file", "client-tls-ca", "client-tls-cert", "client-tls-key"}
+
+// ClientServer is the key of the address at which commands work as memcache clients, in place of the controller's own.
+const ClientServer = "client-server"

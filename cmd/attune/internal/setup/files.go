@@ -1,0 +1,136 @@
+package setup
+
+import (
+	"bytes"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
+	"github.com/attunekv/attune/internal/files/userinput"
+)
+
+// sameGroup leaves a new file with the group of this process.
+const sameGroup = -1
+
+// modeOf returns the permissions of a file, by its path below /etc/attune. Only config.ini has no secret.
+func modeOf(name string) fs.FileMode {
+	if name == configFile {
+		return 0o644
+	}
+	return 0o640
+}
+
+// readIfAny returns the content of a file, or nil if there is no such file.
+func readIfAny(file string) ([]byte, error) {
+	content, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return content, err
+}
+
+// readSettings returns the text of a file of settings, which is empty if there is no such file.
+func readSettings(file string) (settings.Text, error) {
+	raw, err := readIfAny(file)
+	if err != nil {
+		return "", err
+	}
+	text, err := userinput.Text(raw)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", file, err)
+	}
+	return settings.Text(text), nil
+}
+
+// replaceFile writes a file as a whole, so that no reader sees a part of it, or sees it with other permissions.
+func replaceFile(file string, content []byte, mode fs.FileMode, gid int) error {
+	temp, err := os.CreateTemp(filepath.Dir(file), ".attune")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(temp.Name())
+	_, err = temp.Write(content)
+	if err == nil && gid != sameGroup {
+		err = temp.Chown(-1, gid)
+	}
+	if err := errors.Join(err, temp.Chmod(mode), temp.Sync(), temp.Close()); err != nil {
+		return err
+	}
+	return os.Rename(temp.Name(), file)
+}
+
+// change writes files below /etc/attune, and can take that back.
+type change struct {
+	dir   string
+	gid   int // of the service
+	undos []func() error
+}
+
+// write gives a file its content. An existing config.ini keeps its permissions, as an operator may have put a secret there.
+func (c *change) write(name string, content []byte) error {
+	file := filepath.Join(c.dir, name)
+	if target, err := filepath.EvalSymlinks(file); err == nil {
+		file = target
+	}
+	former, err := readIfAny(file)
+	if err != nil {
+		return err
+	}
+	if former == nil {
+		c.undos = append(c.undos, func() error { return os.RemoveAll(file) })
+		return errors.Join(makeDirectory(filepath.Dir(file)), replaceFile(file, content, modeOf(name), c.gid))
+	}
+	info, err := os.Stat(file)
+	if err != nil {
+		return err
+	}
+	mode := info.Mode().Perm() | 0o040 // the service may have been its owner
+	c.undos = append(c.undos, func() error { return replaceFile(file, former, mode, c.gid) })
+	if name == configFile {
+		return replaceFile(file, content, mode, c.gid)
+	}
+	return replaceFile(file, content, modeOf(name), c.gid)
+}
+
+// makeDirectory creates a directory and its parents, which the service can enter whatever the umask is.
+func makeDirectory(dir string) error {
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := makeDirectory(filepath.Dir(dir)); err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return err
+	}
+	return os.Chmod(dir, 0o755)
+}
+
+// undo puts the former files back, because of an error. It returns the error for the operator.
+func (c *change) undo(why error) error {
+	var failed error
+	for _, undo := range slices.Backward(c.undos) {
+		failed = errors.Join(failed, undo())
+	}
+	if failed != nil {
+		return fmt.Errorf("%w\nthe former files could not be put back: %w", why, failed)
+	}
+	return fmt.Errorf("nothing is changed: %w", why)
+}
+
+// shareCertificate reports whether two texts in PEM format have a block in common. While a CA is being replaced, a file has two.
+func shareCertificate(a, b []byte) bool {
+	for one, restOfA := pem.Decode(a); one != nil; one, restOfA = pem.Decode(restOfA) {
+		for other, restOfB := pem.Decode(b); other != nil; other, restOfB = pem.Decode(restOfB) {
+			if bytes.Equal(one.Bytes, other.Bytes) {
+				return true
+			}
+		}
+	}
+	return false
+}
