@@ -108,6 +108,8 @@ func (r *Replica) discard(s *index.Segment, e *index.Entry, i uint32) {
 	}
 	if e.IsRule() {
 		r.Index.Rules.Drop(e.Hash())
+	} else if !e.IsTombstone() {
+		r.rememberDeath(s, e, nil, r.Index.Now())
 	}
 	r.remove(s, i)
 }

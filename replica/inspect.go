@@ -41,6 +41,7 @@ type KeyInfo struct {
 	State State
 	Bytes Where
 	Err   error // why Bytes is Unknown
+	Past  Past  // set by Inspect, unless State is Present
 }
 
 // Inspect describes a key, and does not count as a read. An external backend is queried for the bytes,
@@ -61,6 +62,9 @@ func (r *Replica) Inspect(ctx context.Context, key attune.Key) KeyInfo {
 		if again.State != Present || again.Item.Stored != l.Item.Stored {
 			l = again
 		}
+	}
+	if l.State != Present {
+		l.Past = r.pastOf(key)
 	}
 	return l
 }

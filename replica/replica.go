@@ -92,6 +92,7 @@ type Replica struct {
 	log          *zap.Logger
 
 	watchers watchers
+	flushes  flushes
 
 	sweep   sweep
 	collect struct {

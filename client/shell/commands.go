@@ -116,9 +116,11 @@ The shell inserts its LENGTH. If you give one, it must be correct.`},
 		{name: "me", args: "KEY [FLAG...]", meta: true, run: (*shell).meta, options: raw, short: "meta debug: print an item's metadata", long: metaHelp},
 		{name: "explain", args: "KEY [--json]", min: 1, max: 1, options: asJSON, local: true, run: (*shell).explain,
 			short: "explain why a get hits or misses, with each replica",
-			long: `Queries all controllers through the admin address of the current one. The exit code is 1
-if a get would not hit. At an address with a namespace, KEY is a key of that namespace, and
-is printed as it is stored.`},
+			long: `Queries all controllers through the current one. For a missing key, it says whether the key
+was deleted, expired, flushed or evicted, and when, or else how far back the controller
+remembers. The exit code is 1 if a get would not hit. In a namespace, KEY is a key of that
+namespace, and is printed as it is stored. The command also works at a proxy. It needs the
+admin token only with --admin, or for a key that its user may not read.`},
 		{name: "watch", args: "[PREFIX] [--json]", min: 0, max: 1, options: asJSON, local: true, run: (*shell).watch,
 			short: "stream changes to keys that begin with PREFIX",
 			long: `Prints each change when it takes effect on this controller, whichever controller executed

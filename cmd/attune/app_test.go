@@ -62,6 +62,8 @@ func TestApplicationIsAddedAndRevoked(t *testing.T) {
 	wantRun(t, "set cart apples", 0, "STORED", "cli", "-s", shop)
 	wantRun(t, "flush_all\nset post hello\nkeys", 0, "^OK\nSTORED\npost\n$", "cli", "-s", blog)
 	wantRun(t, "", 0, "^apples", "get", "shop:cart", "--config", s.config)
+	wantRun(t, "delete post\nexplain post", 1, `blog:post: .*\nget at n1: miss: deleted [\w.]+ ago`, "cli", "-s", blog)
+	wantRun(t, "set post hello\nexplain post --json", 0, `\n  "get": "hit",\n`, "cli", "-s", blog)
 	wantRun(t, "", 0, "note: shop already has items", "app", "add", "shop", "--config", s.config)
 	wantRun(t, "", 2, "want 1 to 32 letters", "app", "add", "a:b", "--config", s.config)
 

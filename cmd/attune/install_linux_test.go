@@ -142,6 +142,7 @@ func TestFromInitToTheFirstSet(t *testing.T) {
 	want(web.attune("set greeting hello"), "STORED")
 	want(web.install(first.attune("app add blog"), "blog"), "blog is served at unix:/run/attune-proxy-blog.sock")
 	want(web.attune("flush_all -s unix:/run/attune-proxy-blog.sock"), "OK")
+	want(web.attune("explain greeting"), "hit: version")
 	want(first.attune("get shop:greeting"), "hello")
 
 	// A new password reaches the running proxy, which then outlasts the revocation of the old one.

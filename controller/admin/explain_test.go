@@ -29,6 +29,7 @@ func TestJudge(t *testing.T) {
 		"out of reach here":   {own: silent, other: has, get: "hit", why: "comes from n2"},
 		"behind":              {own: has, other: newer, get: "hit", why: "n2 has a newer version"},
 		"not there yet":       {own: Copy{State: replica.Absent}, other: newer, get: "miss", why: "n2 has a newer version"},
+		"a peer remembers":    {own: Copy{State: replica.Absent}, other: Copy{Past: replica.Past{Cause: "evicted", Removed: 1}}, get: "miss", why: "ago, for lack of memory"},
 		"evicted":             {own: Copy{State: replica.Evicted, Version: 9}, get: "miss", why: "evicted"},
 		"flushed":             {own: Copy{State: replica.Flushed, Version: 9}, get: "miss", why: "flush_all"},
 		"freed":               {own: Copy{State: replica.Freed, Version: 9}, get: "miss", why: "expired"},

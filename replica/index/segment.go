@@ -50,11 +50,13 @@ type Segment struct {
 	ghosts      Ghosts // nil until the replica is nearly full
 	wantsGhosts bool   // an item was removed under pressure since the last new one
 
+	removals removals
+
 	views []*View // those that are open
 
 	counted int64 // bytes of this segment that Index.Memory includes
 	Counters
-	_ [48]byte // the next segment's mutex is on another cache line
+	_ [16]byte // the next segment's mutex is on another cache line
 }
 
 // Len is the number of entries.
@@ -89,7 +91,7 @@ func PrefetchPair(e *Entry) {
 // Memory is the size of the segment in bytes.
 func (s *Segment) Memory() int64 {
 	entries := int64(len(s.pages))*pageSize + int64(cap(s.pages))*8 + int64(len(s.few))*EntrySize
-	return entries + s.origins.memory() + int64(cap(s.table))*4 + int64(cap(s.ghosts))*2
+	return entries + s.origins.memory() + int64(cap(s.table))*4 + int64(cap(s.ghosts))*2 + int64(cap(s.removals.list))*removalSize
 }
 
 // Find returns the hash's entry and position, or nil.

@@ -198,6 +198,7 @@ func (t *Transfer) swap(in *Prepared, g *index.Gate) {
 			in.markMissing(own.At(at))
 		}
 		in.removeUnshared(i)
+		t.index.ForgetRemovals(t.index.SegmentAt(i))
 		t.index.TakeEntries(t.index.SegmentAt(i), own)
 		in.unspill(i)
 	}

@@ -185,8 +185,11 @@ func (c *Cluster) TroubleStats(emit Emit) {
 const partSize = 4 << 10
 
 // EncodedStats emits `stats status`, which is for attune show: the values together are c as JSON.
-func (c *Cluster) EncodedStats(emit Emit) error {
-	encoded, err := json.Marshal(c)
+func (c *Cluster) EncodedStats(emit Emit) error { return EmitEncoded(c, emit) }
+
+// EmitEncoded emits v as JSON, divided among the values part_1, part_2 and so on.
+func EmitEncoded(v any, emit Emit) error {
+	encoded, err := json.Marshal(v)
 	for i, part := range slices.Collect(slices.Chunk(encoded, partSize)) {
 		emit(fmt.Sprint("part_", i+1), string(part))
 	}
