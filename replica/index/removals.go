@@ -48,14 +48,19 @@ type removals struct {
 	since uint32
 }
 
-// makeRoom forgets the oldest quarter of the list, and fits it to a segment with so many entries.
+// makeRoom is called when the list of a segment with so many entries is full. It lets the list grow, or forgets its oldest quarter.
 func (rs *removals) makeRoom(entries int) {
 	room := func(itemsPerRemoval int) int { return max(entries/itemsPerRemoval, minRemovals) }
 	size := cap(rs.list)
-	if size < room(itemsPerRemoval+1) || size > room(itemsPerRemoval-1) {
+	if size < room(itemsPerRemoval+1) { // in small steps, as all lists fill at the first evictions, and their memory causes more
+		size = min(size+size/8+minRemovals, room(itemsPerRemoval))
+		rs.list = append(make([]removal, 0, size), rs.list...)
+		return
+	}
+	if size > room(itemsPerRemoval-1) {
 		size = room(itemsPerRemoval)
 	}
-	forgotten := max(len(rs.list)-size*3/4, 0)
+	forgotten := len(rs.list) - size*3/4
 	for _, r := range rs.list[:forgotten] {
 		rs.since = max(rs.since, r.seconds+1)
 	}
