@@ -226,7 +226,7 @@ func (c *Cluster) read(conn *socket, h hello) error {
 		}
 		switch {
 		case kind >= MinKind:
-			err = to.readFrame(r, from, kind, n)
+			err = to.forFrame(kind).readFrame(r, from, kind, n)
 		case h.class == Calls && kind == kindRequest:
 			err = to.readRequest(r, from, n)
 		case h.class == Calls && kind == kindResponse:

@@ -66,7 +66,8 @@
 //
 // A frame for a replica of shard 0 is sent as it is, and so is a response. Every other frame is wrapped in ADDRESSED,
 // which names the shard and the incarnations of the sending and the receiving replica. For the metadata group, from is
-// the number of the resharding attempt that created the group, or 0.
+// the number of the resharding attempt that created the group, or 0. A replica that began as the only shard has the
+// incarnation [Adopted].
 //
 // A length is compared with the limit of its kind before memory is allocated, and memory
 // grows as the bytes arrive.

@@ -208,6 +208,7 @@ func (c *Cluster) serveStream(conn *socket, h hello) error {
 	}
 	n--
 	w := &chunkWriter{streams: c.streams, to: c.hop(conn, h), conn: conn}
+	p = p.forRequest(b[0])
 	handler := p.streamers[b[0]].Load()
 	if handler == nil || !p.begin() {
 		c.unknown.Add(1)

@@ -88,10 +88,10 @@ func TestOperatorContract(t *testing.T) {
 		}
 		awaitJSON(t, n, "/api/node", node)
 		awaitJSON(t, n, "/shards", `{"replicas": 1,
-		"shards": [{"shard": 1, "keyspace": "", "bytes": -1, "wanted": 1, "replicas": [{"controller": "n1", "state": "serving"}]}, {"shard": 2}],
+		"shards": [{"shard": 2, "keyspace": "", "bytes": -1, "wanted": 1, "replicas": [{"controller": "n1", "state": "serving"}]}, {"shard": 3}],
 		"controllers": [{"controller": "n1", "zone": "z", "replicas": 2}],
 		"keyspaces": {"all": [{"prefix": "", "shards": 2, "replicas": 1, "memory": 100}],
-			"last_change": {"id": 0, "copied": 0, "ended": true}}}`)
+			"last_change": {"id": -1, "copied": -1, "ended": true}}}`)
 
 		// A healthy cluster omits these fields.
 		for text, v := range map[string]any{

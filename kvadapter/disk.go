@@ -16,9 +16,6 @@ const (
 // DiskOverhead is what an item counts against [Bounded.Capacity] besides its key and value, in bytes.
 const DiskOverhead = pebble.DiskOverhead
 
-// PebbleMemTableBytes is the most memory that the memtables of one store take, or those of up to 16 shards.
-const PebbleMemTableBytes = pebble.MemTableBytes
-
 // PebbleDir returns the directory that a backend's URL names, and how many bytes are to be left free on its disk.
 // Engines should reject writes below that reserve; Put fails below three quarters of it. dir is "" if spec is not a
 // valid pebble URL.

@@ -42,7 +42,7 @@ type Shards struct {
 	spec    string
 	opts    []Option
 	servers servers        // nil in memory and on disk
-	onDisk  *pebble.Shared // nil unless on disk; in a resharding, the store of Whole exists beside the others
+	onDisk  *pebble.Shared // nil unless on disk; the store of Whole may exist beside the others
 }
 
 // OpenShards is [Open] for a controller that may hold several shards.
@@ -79,7 +79,7 @@ func (s *Shards) TLSFiles() []tlsfiles.Names {
 // External reports whether records are outside this process.
 func (s *Shards) External() bool { return s.spec != "embedded" }
 
-// Whole returns the backend of a controller with one shard, and the function that closes it.
+// Whole returns the backend of the only shard, which keeps it if it is adopted into a map, and the function that closes it.
 func (s *Shards) Whole() (b Backend, closer func() error, err error) {
 	if s.servers != nil {
 		return s.servers, func() error { return nil }, nil

@@ -12,7 +12,7 @@ func TestChangeThatEvictsNeedsTheFlag(t *testing.T) {
 	p := startServe(t, "--peer", attunetest.FreeAddr(t), "--gossip", attunetest.FreeAddr(t), "--op-timeout", opTimeout,
 		"--consistency", "linearizable", "--data-dir", t.TempDir(), "--memory-limit", "16MiB")
 	run(t, "", "bench", "--server", p.addr, "--keys", "1000", "--value-size", "10000", "--conns", "1", "--ops", "1", "--warmup", "0")
-	const set = "keyspace set session: eviction=none"
+	const set = "keyspace set session: eviction=none memory=50%"
 	for _, command := range []string{set, "shards 2", "shards --client-hashing memcached://" + p.addr + "?hash=ketama"} {
 		if _, errs, code := run(t, "", strings.Fields(command+" --admin "+p.admin)...); code == 0 || !strings.Contains(errs, "nothing was changed") {
 			t.Errorf("%s: exit %d: %s", command, code, errs)

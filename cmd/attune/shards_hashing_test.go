@@ -41,7 +41,7 @@ func TestClientHashingCommands(t *testing.T) {
 // A command that needs a map of shards makes one, unless it is mistyped. In a full cache it reports the evictions.
 func TestCommandsPrepareAFullCache(t *testing.T) {
 	t.Parallel()
-	for _, command := range []string{"keyspace set img: memory=20%", "shards --client-hashing memcached://127.0.0.1:1?hash=ketama"} {
+	for _, command := range []string{"keyspace set img: memory=50%", "shards --client-hashing memcached://127.0.0.1:1?hash=ketama"} {
 		p := startServe(t, "--peer", attunetest.FreeAddr(t), "--gossip", attunetest.FreeAddr(t), "--op-timeout", opTimeout,
 			"--consistency", "linearizable", "--data-dir", t.TempDir(), "--memory-limit", "16MiB")
 		run(t, "", "bench", "--server", p.addr, "--keys", "1000", "--value-size", "10000", "--conns", "1", "--ops", "1", "--warmup", "0")

@@ -21,13 +21,13 @@ func (e *Engine) reclaim() { e.replica.Values.Reclaim(e.ctx, e.log, e.core.Journ
 
 // backfill fetches the values that a joining member needs before it serves.
 func (e *Engine) backfill() {
-	a := repair.Arrival{Reconciled: true, Returned: e.returned, Sharded: e.o.Shard != nil, Stream: wire.StreamBytes, Sources: e.sources}
+	a := repair.Arrival{Reconciled: true, Returned: e.returned, Sharded: e.sharded(), Stream: wire.StreamBytes, Sources: e.sources}
 	_ = e.backfiller.Fill(e.ctx, a) // it fails only during Close
 }
 
 // sources is [repair.Arrival.Sources]. With shards, a controller that is ready may still be copying this one.
 func (e *Engine) sources() (ready []cluster.Member) {
-	if e.o.Shard == nil {
+	if !e.sharded() {
 		return e.others()
 	}
 	for _, p := range e.core.Status().Peers {

@@ -50,7 +50,7 @@ func (e *Engine) join() {
 // none may be merely out of reach, as that one could still lead.
 func (e *Engine) mayStartOver() bool {
 	unreachable := func(m cluster.Member) bool { return !m.Alive && !m.Left }
-	if e.hasServed() || e.o.Shard != nil || e.o.DataDir != "" || slices.ContainsFunc(e.cluster.Members(), unreachable) {
+	if e.hasServed() || e.sharded() || e.o.DataDir != "" || slices.ContainsFunc(e.cluster.Members(), unreachable) {
 		return false
 	}
 	votes, err := ask(e.ctx, e, (*group.Core).Votes)

@@ -140,7 +140,7 @@ func (e *Engine) isOnlyVoter() bool {
 
 // keepsItemsInMemory reports whether this member has served a cluster with one shard, and has no data directory.
 func (e *Engine) keepsItemsInMemory() bool {
-	return e.o.DataDir == "" && e.o.Shard == nil && !e.cluster.IsMetadata() && e.hasServed()
+	return e.o.DataDir == "" && !e.sharded() && !e.cluster.IsMetadata() && e.hasServed()
 }
 
 // hasLastCopy reports whether the items of a cluster with one shard end with this process.

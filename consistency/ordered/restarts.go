@@ -111,7 +111,7 @@ func (e *Engine) ContinueAlone() {
 func (e *Engine) outliveRestarts() {
 	p := e.heldProof()
 	switch {
-	case p == nil, e.o.Shard != nil, e.cluster.IsMetadata():
+	case p == nil, e.sharded(), e.cluster.IsMetadata():
 	case e.IsLastOfTwo():
 		e.ContinueAlone()
 	case e.Ended() && e.enoughToBootstrap():

@@ -75,7 +75,11 @@ func (e *Engine) share(r *Rounds) {
 			s.member.Receive(time.Since(e.start), from, kind, body)
 		})
 	}
-	e.sharer = s
+	if former := e.sharer.Load(); former != nil { // the engine had rounds of its own until it was adopted
+		s.rounds.Store(former.rounds.Load())
+		s.completed.Store(former.completed.Load())
+	}
+	e.sharer.Store(s)
 	e.tasks.Go(func() {
 		r.run(e.start, e.ctx.Done())
 		s.member.Leave()

@@ -105,7 +105,7 @@ func MeasureAges(e *env.Env, serving func() iter.Seq[*Shard]) {
 			return
 		case now := <-tick:
 			for sh := range serving() {
-				f := &sh.fresh
+				f := sh.fresh
 				if f.due(now) && !f.recent.running.Swap(true) {
 					e.Background.Go(func() { sh.measure(e, &f.recent, sh.Engine.Recent) })
 				}
@@ -119,7 +119,7 @@ func MeasureAges(e *env.Env, serving func() iter.Seq[*Shard]) {
 
 // measure runs one barrier, records its outcome in m, and logs when reads begin or cease to fall back.
 func (sh *Shard) measure(e *env.Env, m *measurement, barrier func(*attune.Call) bool) {
-	f, c, began := &sh.fresh, new(attune.Call), time.Now()
+	f, c, began := sh.fresh, new(attune.Call), time.Now()
 	defer m.running.Store(false)
 	if Await(e.Ctx, cmp.Or(e.InUse().OpTimeout, maxMeasureInterval), c, barrier) != nil {
 		return

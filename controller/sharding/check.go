@@ -46,7 +46,13 @@ func (mgr *Manager) saveTerms(was *placement.Map) {
 		return
 	}
 	mgr.loops.Go(func() { // the disk may be slow
-		err := mgr.storage.layout.update(func(saved *savedLayout) { saved.Terms = termsOf(mgr.table().Map) })
+		err := mgr.storage.layout.update(func(saved *savedLayout) {
+			m := mgr.table().Map
+			saved.Terms = termsOf(m)
+			if m.IsAdoption() {
+				saved.format = adoptionFormat
+			}
+		})
 		if err != nil {
 			mgr.env.Log.Warn("attune serve --check will not know the current keyspaces", zap.Error(err))
 		}

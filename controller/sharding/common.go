@@ -45,18 +45,6 @@ func (mgr *common) servesAll() bool {
 	return table.Map != nil && serving >= table.Map.Held(mgr.env.Config.Name)
 }
 
-// firstReplicas returns the served replicas whose first assignment is on this controller.
-func (mgr *common) firstReplicas() (set replicaSet) {
-	table := mgr.table()
-	for sh := range table.Serving() {
-		space, holders := table.Map.Space(sh.Number), table.Map.Shards[sh.Number-1].Assignments
-		if space != nil && len(holders) > 0 && holders[0].ID == mgr.id {
-			set = append(set, sh.Replica)
-		}
-	}
-	return set
-}
-
 // sync calls Sync on the local replicas of a keyspace. It also fails if a replica of this controller is not served.
 func (mgr *common) sync(ctx context.Context, s *placement.Space) error {
 	errs := make([]error, s.ShardCount())

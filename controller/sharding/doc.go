@@ -21,7 +21,7 @@
 //     in the backend (sweep.go).
 //  5. The planner sees that in the next report, and drops the outgoing assignment.
 //
-// Such a move never closes the gate. A migration or a resharding does, while it copies the last changes.
+// Such a move never closes the gate. A migration does, while it copies the last changes, and so does a resharding.
 //
 // # The other files
 //
@@ -46,13 +46,17 @@
 //	heal.go       when the metadata group has lost its quorum by restarts
 //	replaced.go   the dead members that this controller replaces
 //
+// A cluster with one shard gets its first map:
+//
+//	reshard.go  the two-phase commit; reshard_coordinator.go: its coordinator, which may begin a migration afterwards
+//	adopted.go  the only shard as a replica of shard 1
+//
 // Keys move to other shards:
 //
 //	settle.go       waits until such a change may begin
 //	inventory.go    collects the limits and the items of all controllers
 //	forecast.go     what the change would evict; estimate.go: the same for a dry run
 //	migration.go    the steps of a change of a keyspace; migration_protect.go: the items that it must not evict
-//	reshard.go      the two-phase commit from one shard to several; reshard_coordinator.go: its coordinator
-//	copy_memory.go  makes room for the copies, for migration_memory.go and reshard_memory.go
+//	copy_memory.go  makes room for the copies, for migration_memory.go
 //	copier.go       copies the items; keytexts.go: their keys; changes.go: the keys that change meanwhile
 package sharding

@@ -67,17 +67,6 @@ func (c *Counters) add(sh *shard.Shard) {
 	}
 }
 
-// inherit continues the counters of the only shard, which a resharding replaces.
-func (mgr *Manager) inherit(old *shard.Shard) {
-	mgr.mu.Lock()
-	defer mgr.mu.Unlock()
-	mgr.past.add(old)
-	if old.Group != nil { // changes of the leader are no sum: the metadata group continues them
-		mgr.past.Raft.Terms = old.Group.Status().Terms
-	}
-	mgr.publishShards()
-}
-
 // publishShards updates the result of [Set.Local]. mgr.mu is held.
 func (mgr *Manager) publishShards() {
 	l := &Local{Meta: mgr.meta, Past: mgr.past}

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/report/status"
 )
 
@@ -90,15 +89,7 @@ func (r *peerRoom) memoryLimit(forValues bool) int64 {
 }
 
 // bounded returns the lesser of a limit and a bound, which may be 0 for none.
-func bounded[T int64 | float64](limit, bound T) T { return min(limit, cmp.Or(bound, limit)) }
-
-// hotCacheOf returns the bytes of the hot caches of all replicas. During a resharding the old shard has that memory.
-func (mgr *Manager) hotCacheOf(c *config.Config) int64 {
-	if !mgr.live.Load() {
-		return 0
-	}
-	return c.HotCache
-}
+func bounded(limit, bound int64) int64 { return min(limit, cmp.Or(bound, limit)) }
 
 // tune applies the settings to the replicas. mgr.mu is held.
 func (mgr *Manager) tune(m *placement.Map) {
@@ -110,6 +101,6 @@ func (mgr *Manager) tune(m *placement.Map) {
 		rep.share = memoryOf(mgr.conf, m, space) / int64(m.MostHeld(number))
 		rep.fraction = backendShareOf(m, number)
 		rep.sh.Tune(mgr.conf, &space.Keyspace)
-		rep.sh.Replica.Values.ResizeHot(mgr.hotCache / int64(len(mgr.replicas)))
+		rep.sh.Replica.Values.ResizeHot(mgr.conf.HotCache / int64(len(mgr.replicas)))
 	}
 }

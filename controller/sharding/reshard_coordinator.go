@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/consistency/keyspace"
-	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/route"
@@ -21,19 +19,25 @@ import (
 	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
-// progress is the coordinator's progress in an attempt.
+// progress is the coordinator's progress in an attempt, and in the migration that follows it.
 type progress struct {
-	items, evicted atomic.Int64 // see [status.Resharding]
-	counts         *copyCounts
-	ended          chan struct{}
-	err            error // set before ended is closed
+	items     int64                                 // that the migration is expected to copy
+	migration atomic.Pointer[status.KeyspaceChange] // never nil
+	ended     chan struct{}
+	err       error // set before ended is closed
 }
 
 // start begins an attempt with this controller as coordinator. It returns when all controllers take
 // part.
 func (r *resharder) start(ctx context.Context, shards, replicas int) error {
-	old := r.shards.root()
 	a, err := r.plan(ctx, shards, replicas)
+	if err != nil {
+		return err
+	}
+	f, err := r.shards.forecastAfter(ctx, a, "", dividing(r.env.InUse(), shards))
+	if err == nil {
+		err = f.check() // the map cannot be undone
+	}
 	if err != nil {
 		return err
 	}
@@ -48,21 +52,62 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 		p.abort(err)
 		return err
 	}
-	c := &progress{counts: p.counts, ended: make(chan struct{})}
-	c.items.Store(int64(old.Replica.Len()))
+	c := &progress{items: int64(f.copies.Items), ended: make(chan struct{})}
+	c.migration.Store(new(status.KeyspaceChange))
 	r.progress.Store(c)
 	r.running.Go(func() {
 		defer close(c.ended)
-		before := old.Replica.Stats().Evicted
-		if err := r.coordinate(p, old, c); err != nil {
-			p.abort(err)
+		c.err = r.coordinate(p)
+		if c.err == nil {
+			c.err = c.divide(p.manager, shards)
 		}
-		c.evicted.Add(old.Replica.Stats().Evicted - before)
-		for !p.manager.live.Load() && sleep.For(p.ctx, outcomeEvery) {
-		}
-		c.err = context.Cause(p.ctx)
 	})
 	return nil
+}
+
+// divide migrates the keys of the adopted shard to a number of shards, and returns the outcome. It first waits until the
+// cluster can make a change, which the operator may also have in mind if the number is 1.
+func (c *progress) divide(mgr *Manager, shards int) error {
+	pl := &mgr.planner
+	pl.awaitSpareReplicas()
+	if shards == 1 {
+		return nil
+	}
+	id, err := pl.changeKeyspace(mgr.ctx, "", dividing(mgr.env.InUse(), shards))
+	for err == nil && sleep.For(mgr.ctx, reconcileEvery) {
+		m := mgr.table().Map
+		last := describeKeyspaces(m, pl.reports(mgr.ctx, peers.LiveMembers(mgr.c))).Last
+		if last.ID == id {
+			c.migration.Store(&last)
+		}
+		switch {
+		case last.ID < id, last.ID == id && !last.Ended:
+		case m.Spaces.Of(nil).First != shard.AdoptedNumber:
+			return nil
+		default:
+			return errors.New(cmp.Or(last.Error, "another change has followed"))
+		}
+	}
+	return cmp.Or(err, context.Cause(mgr.ctx))
+}
+
+// awaitSpareReplicas returns when the adopted shard has no more replicas than it should, and all of them serve. It gives up when
+// the map has not changed for copyTimeout.
+func (pl *planner) awaitSpareReplicas() {
+	var epoch uint64
+	for since := time.Now(); time.Since(since) < copyTimeout && sleep.For(pl.ctx, reconcileEvery); {
+		m, _, err := pl.readMap()
+		if err != nil || m == nil {
+			continue
+		}
+		if m.Epoch != epoch {
+			epoch, since = m.Epoch, time.Now()
+		}
+		_, unfit := pl.participants(m, pl.reports(pl.ctx, peers.LiveMembers(pl.c)))
+		if unfit == nil && len(m.Shards[shard.AdoptedNumber-1].Assignments) <= m.Wanted(shard.AdoptedNumber) {
+			return
+		}
+	}
 }
 
 // plan is prepare, repeated while the members settle.
@@ -88,7 +133,7 @@ func (r *resharder) plan(ctx context.Context, shards, replicas int) (a *attempt,
 // prepare returns an attempt with the live controllers, or why they cannot make one. It changes nothing.
 func (r *resharder) prepare(ctx context.Context, old *shard.Shard, shards, replicas int) (*attempt, error) {
 	a := &attempt{ID: rand.Uint64() | 1, Level: old.Level, Admission: old.Leaver.Admission(), Founded: r.c.WallClock().UnixMilli()}
-	a.Admission.Gen++ // so the old shard treats the new records as another cluster's
+	a.Admission.Gen++ // an adopted replica lists the records of all shards, and must not take them for its orphans
 	for _, m := range peers.LiveMembers(r.c) {
 		a.Members = append(a.Members, cluster.Member{Name: m.Name, ID: m.ID})
 	}
@@ -127,10 +172,11 @@ func (r *resharder) status() *status.Resharding {
 	if p == nil {
 		return nil
 	}
-	st := &status.Resharding{Items: p.items.Load(), Copied: p.counts.copied.Load()}
+	change := p.migration.Load()
+	st := &status.Resharding{Items: cmp.Or(change.Items, p.items), Copied: change.Copied}
 	select {
 	case <-p.ended:
-		st.Ended, st.Evicted = true, p.evicted.Load()
+		st.Ended, st.Evicted = true, p.migration.Load().Evicted
 		if p.err != nil {
 			st.Error = p.err.Error()
 		}
@@ -139,32 +185,30 @@ func (r *resharder) status() *status.Resharding {
 	return st
 }
 
-// coordinate copies the items to the new shards, and proposes the commit. If it returns an error, it has not proposed
-// the commit.
-func (r *resharder) coordinate(p *participation, old *shard.Shard, progress *progress) error {
-	step := func(name string) func() error {
-		return func() error {
-			all, err := r.callStep(p.ctx, p.Members, name, p.attempt)
-			for _, st := range all {
-				progress.evicted.Add(st.Evicted)
-			}
-			return err
+// coordinate takes all controllers through the steps, and returns nil when this one has adopted the shard. Otherwise it
+// returns why the attempt was aborted.
+func (r *resharder) coordinate(p *participation) error {
+	if err := r.proposeCommit(p); err != nil {
+		p.abort(err)
+	}
+	for !p.manager.live.Load() {
+		if !sleep.For(p.ctx, outcomeEvery) {
+			return context.Cause(p.ctx)
 		}
 	}
-	if err := r.awaitShards(p); err != nil { // before the copier, which would track all evictions
+	return nil
+}
+
+// proposeCommit proposes the commit once all controllers are prepared for it. If it returns an error, it has not.
+func (r *resharder) proposeCommit(p *participation) error {
+	if err := r.awaitMap(p); err != nil {
 		return err
 	}
-	progress.items.Store(int64(old.Replica.Len()))
 	r.env.Config.Hooks.Stepped(config.Resharding, 0)
-	to := &placement.Space{Keyspace: keyspace.Keyspace{Shards: p.Shards}, First: 1}
-	c := newCopier(p.ctx, &p.manager.common, old, to, func([]byte) bool { return true }, p.counts)
-	defer c.changes.close()
 	// A write that one controller has received may be executed by another, so all controllers hold commands before any
 	// of them syncs.
-	for i, next := range []func() error{
-		c.copyAll, c.catchUp, step(stepHold), step(stepSyncOld), c.copyChanges, c.raiseVersions, step(stepSyncShards),
-	} {
-		if err := next(); err != nil {
+	for i, step := range []string{stepHold, stepSync} {
+		if _, err := r.callStep(p.ctx, p.Members, step, p.attempt); err != nil {
 			return err
 		}
 		r.env.Config.Hooks.Stepped(config.Resharding, i+1)
@@ -176,17 +220,15 @@ func (r *resharder) coordinate(p *participation, old *shard.Shard, progress *pro
 	return nil
 }
 
-// awaitShards returns when the new shards are served on all controllers, and have room for the copies.
-func (r *resharder) awaitShards(p *participation) error {
-	for since := time.Now(); sleep.For(p.ctx, reconcileEvery); {
+// awaitMap returns when all controllers have the first map.
+func (r *resharder) awaitMap(p *participation) error {
+	for began := time.Now(); sleep.For(p.ctx, reconcileEvery); {
 		all, _ := r.callStep(p.ctx, p.Members, stepStatus, nil)
 		switch {
 		case !slices.ContainsFunc(p.Members, func(m cluster.Member) bool { return !all[m.ID].Ready }):
 			return nil
-		case slices.ContainsFunc(p.Members, func(m cluster.Member) bool { return all[m.ID].Evicting }):
-			since = time.Now() // that controller gives up if it makes no progress
-		case time.Since(since) > copyTimeout:
-			return errors.New("the new shards did not start: see the logs")
+		case time.Since(began) > copyTimeout:
+			return errors.New("the metadata group did not start: see the logs")
 		}
 	}
 	return context.Cause(p.ctx)

@@ -218,7 +218,7 @@ func (mgr *Manager) successors(number int) (serving map[uint64]status.ReplicaRep
 		switch m, ok := mgr.c.Member(s.ID); {
 		case r.Exiting: // an exiting controller counts as gone
 		case answers && r.Of(number, s.Incarnation).State == placement.Serving:
-			serving[cluster.ReplicaID(s.ID, s.Incarnation)] = r.Of(number, s.Incarnation)
+			serving[replicaID(s)] = r.Of(number, s.Incarnation)
 		case ok && m.Alive:
 			return nil, false
 		}

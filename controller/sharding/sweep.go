@@ -86,26 +86,36 @@ func (mgr *Manager) sweepAndRelease(shardMap *placement.Map, backend string) err
 // sweepOnce deletes the records of shards that are not local from one backend. If peers share its servers, it deletes
 // only the records of retired shards.
 func (mgr *Manager) sweepOnce(shardMap *placement.Map, backend string) error {
-	if mgr.storage.Backends[backend].Fleet() == nil || shardMap.Held(mgr.env.Config.Name) == len(shardMap.Shards) {
+	hasLeft := func(shard int, shared bool) bool {
+		mgr.mu.Lock()
+		defer mgr.mu.Unlock()
+		if shard == 0 {
+			return backend == "" && mgr.adoptedHasLeftLocked(mgr.table().Map, shared)
+		}
+		unused := isRetired(shardMap, shard) || !shared
+		return unused && mgr.hasLeftLocked(shard, mgr.table().Map)
+	}
+	holdsAll := shardMap.Held(mgr.env.Config.Name) == len(shardMap.Shards)
+	if mgr.storage.Backends[backend].Fleet() == nil || (holdsAll && !hasLeft(0, false)) {
 		return nil
 	}
 	shared, err := mgr.sharesServers(shardMap, backend)
-	if (shared && len(shardMap.Spaces.Numbers()) == len(shardMap.Shards)) || err != nil {
+	away := func(shard int) bool { return hasLeft(shard, shared) }
+	allInUse := len(shardMap.Spaces.Numbers()) == len(shardMap.Shards) && !away(0)
+	if (shared && allInUse) || err != nil {
 		return err
 	}
 	if shared && mgr.retiring(shardMap) {
 		return errRetiring
 	}
-	away := func(shard int) bool {
-		mgr.mu.Lock()
-		defer mgr.mu.Unlock()
-		unused := isRetired(shardMap, shard) || !shared
-		return shard > 0 && unused && mgr.hasLeftLocked(shard, mgr.table().Map)
-	}
 	return mgr.storage.Backends[backend].Sweep(mgr.ctx, mgr.meta.Replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
 		mgr.sweeper.deleting <- struct{}{}
 		defer func() { <-mgr.sweeper.deleting }()
-		if stamp.Gen != mgr.admission.Gen || !away(shard) {
+		gen := mgr.admission.Gen
+		if shard == 0 {
+			gen-- // see resharder.prepare
+		}
+		if stamp.Gen != gen || !away(shard) {
 			return nil
 		}
 		return remove()

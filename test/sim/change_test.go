@@ -15,12 +15,12 @@ import (
 
 // The steps of the coordinator of a resharding, and of each controller in a migration.
 const (
-	reshardSteps     = 8
-	reshardCopied    = 2 // after this step, all items have been copied once
-	reshardHolds     = 3 // after this step, commands are held
+	reshardSteps     = 3
+	reshardHolds     = 1 // after this step, commands are held
 	migrationSteps   = 7
 	migrationHasRoom = 1 // after this step, the source has evicted for the copies
 	migrationCopied  = 2 // after this step, the copies follow the changes of the source
+	migrationHolds   = 3 // after this step, commands are held
 )
 
 // Without data-dir, the coordinator dies while commands are held, and the rest is no majority.
@@ -169,7 +169,7 @@ func TestSimMigrationCancelled(t *testing.T) {
 // A partition makes an attempt to reshard fail, and the next one begins at once. Frames of the first one are still on
 // their way then, as the controllers have changed between direct and relayed connections.
 func TestSimReshardingRightAfterAFailedOne(t *testing.T) {
-	for step := 3; step < reshardSteps; step++ {
+	for step := reshardHolds; step < reshardSteps; step++ {
 		for seed := range uint64(3) {
 			t.Run(fmt.Sprint(step, seed), func(t *testing.T) {
 				simulate(t, shape{level: eventual, controllers: 4, shards: 1, seed: seed}, func(w *world) {

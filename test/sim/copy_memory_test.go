@@ -96,8 +96,8 @@ func TestSimCopiesStayWithinTheMemoryLimit(t *testing.T) {
 				reshard := func() error { return cmp.Or(w.reshard(w.n(1), 2, 3), w.awaitResharding(w.n(1))) }
 				w.outgrow(reshard)
 				after("a resharding that failed", 3)
-				w.must(reshard())
-				w.awaitShards()
+				w.must(w.setKeyspace(w.n(1), "", "shards=2"))
+				w.awaitHealthy()
 				after("a resharding", 2*3)
 				migrate := func() error { return w.setKeyspace(w.n(1), "", "shards=3") }
 				w.outgrow(migrate)
@@ -118,7 +118,7 @@ func (w *world) outgrow(change func() error) {
 	w.t.Helper()
 	added := keys("added", 250)
 	w.onStep.Store(new(func(m *machine, c config.Change, step int) {
-		if m == w.n(1) && step == map[config.Change]int{config.Migration: migrationHasRoom}[c] {
+		if m == w.n(1) && c == config.Migration && step == migrationHasRoom {
 			time.Sleep(time.Second) // the peers have checked, too
 			w.pour(m, added, strings.Repeat("v", 100_000), 1, 0)
 		}

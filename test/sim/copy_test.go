@@ -21,6 +21,11 @@ import (
 func (w *world) awaitShards() {
 	w.t.Helper()
 	w.await("the cluster has shards", func() error { return w.get(w.n(1), "/shards", nil) })
+	for _, m := range w.running() {
+		if coordinates := w.get(m, "/shards/progress", nil) == nil; coordinates {
+			w.must(w.awaitResharding(m))
+		}
+	}
 	w.awaitHealthy()
 }
 
@@ -31,11 +36,12 @@ func TestSimReshardingKeepsItems(t *testing.T) {
 		w.must(c.ask("ms plain 1 F7 T100 E42\r\np\r\nms stale 1 E43\r\ns\r\nmd stale I E44\r\nmg stale\r\n", "HD\r\nHD\r\nHD\r\nHD X W\r\n"))
 		w.must(c.ask("ms changed 1\r\n1\r\nms deleted 1\r\nd\r\nms large 700000\r\n"+large+"\r\n", "HD\r\nHD\r\nHD\r\n"))
 		var acted [2]error
-		w.onStep.Store(new(func(_ *machine, _ config.Change, step int) {
-			switch step {
-			case reshardCopied:
+		w.onStep.Store(new(func(m *machine, change config.Change, step int) {
+			switch {
+			case change != config.Migration:
+			case step == migrationCopied && m == w.n(1): // it has the source
 				acted[0] = c.ask("ma changed E45\r\nmd deleted\r\nms added 1 ME\r\na\r\ntouch plain 500\r\n", "HD\r\nHD\r\nHD\r\nTOUCHED\r\n")
-			case reshardHolds:
+			case step == migrationHolds && m == w.n(2):
 				acted[1] = c.ask("ms held 1\r\nh\r\n", "")
 			}
 		}))
@@ -78,8 +84,8 @@ func TestSimReshardingRefusesAndFlushes(t *testing.T) {
 		w.restart(m)
 		w.awaitHealthy()
 		var flushed error
-		w.onStep.Store(new(func(_ *machine, _ config.Change, step int) {
-			if step == reshardCopied {
+		w.onStep.Store(new(func(_ *machine, change config.Change, step int) {
+			if change == config.Migration && step == migrationCopied {
 				flushed = w.pipeline(m).ask("flush_all\r\nset after 0 0 1\r\na\r\n", "OK\r\nSTORED\r\n")
 			}
 		}))
@@ -89,8 +95,8 @@ func TestSimReshardingRefusesAndFlushes(t *testing.T) {
 	})
 }
 
-// The keys that a copier keeps must fit beside the copies. The hot cache exists once.
-func TestSimReshardingCountsKeysAndCaches(t *testing.T) {
+// The keys that a copier keeps must fit beside the copies.
+func TestSimReshardingCountsKeys(t *testing.T) {
 	const n = 20_000 // whose keys take 5 MiB
 	limit := func(bytes int64) func(*controller.Config) {
 		return func(c *controller.Config) {
@@ -107,22 +113,8 @@ func TestSimReshardingCountsKeysAndCaches(t *testing.T) {
 		w.tune = limit(16 << 20)
 		w.restart(m)
 		w.awaitHealthy()
-		w.crowd(1, 1, w.machines, all[:10], 1)
-		w.onStep.Store(new(func(*machine, config.Change, int) {
-			time.Sleep(100 * time.Millisecond) // the copies are stored
-			if hot := w.stat(m, "hot_bytes"); hot != 0 {
-				w.t.Errorf("the old shard has %d bytes in its hot cache, beside the memtables of the new shards", hot)
-			}
-		}))
 		w.must(w.reshard(m, 2, 1))
 		w.awaitShards()
-		time.Sleep(time.Second)
-		before := w.stat(m, "hot_bytes")
-		w.crowd(1, 1, w.machines, all[:10], 1)
-		time.Sleep(time.Second)
-		if after := w.stat(m, "hot_bytes"); before > 10*n || after <= before { // awaitShards writes some keys, too
-			w.t.Errorf("the new shards have cached %d bytes of copies, and %d after further writes", before, after)
-		}
 	})
 }
 

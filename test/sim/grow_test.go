@@ -114,7 +114,7 @@ func TestSimFullKeyspaceIsRemoved(t *testing.T) {
 func TestSimFailedChangeRestoresTheLimit(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 3, tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		w.pourAll(w.n(1), keys("a", 1100))
-		full, hasRoom := w.items(), w.atStep(config.Resharding, 0)
+		full, hasRoom := w.items(), w.atStep(config.Migration, migrationHasRoom)
 		w.must(w.reshard(w.n(1), 2, 3))
 		<-hasRoom
 		w.kill(w.n(3))

@@ -129,7 +129,7 @@ func (w witness) Changed(ev replica.Event) {
 		w.evictedLocked(&ev)
 	}
 	if it := w.shard.items[ev.Hash]; it != nil && string(it.key.Text) == tracedKey {
-		fmt.Printf("%8.3f\t%s %s@%d at %v\n", time.Since(runBegins).Seconds(), ev.Verb, it.name, ev.Version, w.machine)
+		fmt.Printf("%8.3f\t%s %s@%d at %v\n", time.Since(runBegins).Seconds(), ev.Verb, it.names[0], ev.Version, w.machine)
 	}
 }
 
@@ -292,7 +292,7 @@ func (j *judge) nearlyFull(h *holder) bool {
 	replicas := append(j.running(func(*holder) bool { return true }), j.closedWithin(offeredWithin)...)
 	merged := j.mergedInto(h, replicas)
 	for _, other := range replicas {
-		held[other.process] += max(merged[other.number], 1)
+		held[other.process] += max(merged[other.mapNumber()], 1)
 		most = max(most, held[other.process])
 	}
 	return h.bytes() > int64(j.plan.capacity/most)/2 || h.serversEvict()
@@ -353,11 +353,11 @@ func (h *holder) has(v *versionLedger) bool {
 // mayBeReplaced reports whether a replica may be no member any more, as it was out of reach for too long.
 func (w witness) mayBeReplaced(h *holder) bool {
 	if w.level < causal {
-		removed := w.journal.lastRemoval(w.number, h.machine)
+		removed := w.journal.lastRemoval(w.journal.numberOf(w.holder), h.machine)
 		return w.outages.recent(func(o outage) bool { return o.machine != nil && removed.After(o.from) })
 	}
 	limit := w.plan.tombstoneMaxAge
-	if w.number > 0 && w.plan.replaceAfter != 0 {
+	if w.journal.numberOf(w.holder) > 0 && w.plan.replaceAfter != 0 {
 		limit = w.plan.replaceAfter
 	}
 	return limit != 0 && w.outages.recent(func(o outage) bool { return o.machine == h.machine && time.Since(o.from) > limit })

@@ -37,7 +37,7 @@ type shardLedger struct {
 // itemLedger has the versions of a key in one shard.
 type itemLedger struct {
 	key      attune.Key
-	name     string           // on cache servers
+	names    []string         // on cache servers; adopted replicas have another one than the later replicas of their shard
 	newest   attune.Version   // of a write or a delete
 	deleted  []attune.Version // of all deletes
 	tooLate  []*versionLedger // the changes that a replica has rightly revoked because of its horizon
@@ -60,7 +60,7 @@ type versionLedger struct {
 	lackedAtKill []*holder // the peers of an ended replica whose servers had the only record: see noteLastRecords
 }
 
-func (v *versionLedger) String() string { return fmt.Sprintf("%s@%d", v.name, v.version) }
+func (v *versionLedger) String() string { return fmt.Sprintf("%s@%d", v.names[0], v.version) }
 
 // keepsReplacedValue reports whether v is a touch that has missed a client's newer value or delete. That write has rightly
 // replaced the record.
@@ -89,7 +89,8 @@ type holder struct {
 	machine *machine
 	process *process
 	servers []*simcache.Server
-	number  int // of the shard
+	number  int  // of the shard when the replica was opened; 0 for the only one
+	whole   bool // its keys have no prefix on cache servers
 	shard   *shardLedger
 	level   consistency.Level
 	replica *replica.Replica
@@ -104,9 +105,12 @@ type holder struct {
 
 func (h *holder) runsLocked() bool { return h.closed.IsZero() && !h.process.killed.Load() }
 
+// mapNumber returns the number that the shard has in a map.
+func (h *holder) mapNumber() int { return max(h.number, 1) }
+
 // recordName returns the key under which the replica's shard stores an item on cache servers.
 func (h *holder) recordName(key string) string {
-	if h.number == 0 {
+	if h.whole {
 		return key
 	}
 	return fmt.Sprintf("~%d~%s", h.number, key)
@@ -136,10 +140,12 @@ func (l *writeLog) since(t time.Time) int64 {
 func (l *ledger) open(h *holder) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.shards[h.number] == nil {
-		l.shards[h.number] = &shardLedger{items: make(map[attune.KeyHash]*itemLedger), flushes: make(map[string]attune.Version)}
+	if l.shards[h.mapNumber()] == nil {
+		l.shards[h.mapNumber()] = &shardLedger{items: make(map[attune.KeyHash]*itemLedger), flushes: make(map[string]attune.Version)}
 	}
-	h.shard = l.shards[h.number]
+	h.shard = l.shards[h.mapNumber()]
+	sameGeneration := func(other *holder) bool { return other.whole && other.replica.Index.Gen() == h.replica.Index.Gen() }
+	h.whole = h.number == 0 || slices.ContainsFunc(l.holders, sameGeneration)
 	h.opened = time.Now()
 	l.holders = append(l.holders, h)
 }
@@ -201,14 +207,24 @@ func (l *ledger) resting(h *holder) (all []*holder) {
 // itemOverhead is about what an item takes besides its value, in bytes.
 const itemOverhead = 100
 
+// namesLocked returns the keys under which the replicas of the shard of h may store an item on cache servers.
+func (l *ledger) namesLocked(h *holder, key string) []string {
+	if beganAsOnlyShard := h.mapNumber() == 1 && l.holders[0].whole; beganAsOnlyShard {
+		return []string{key, "~1~" + key}
+	}
+	return []string{h.recordName(key)}
+}
+
 // recordLocked records a set or a delete. The first replica that applies one knows the text of its key.
 func (l *ledger) recordLocked(h *holder, ev *replica.Event) {
 	it := h.shard.items[ev.Hash]
 	if it == nil {
-		it = &itemLedger{key: attune.Key{Text: []byte(ev.Key), Hash: ev.Hash}, name: h.recordName(ev.Key), versions: make(map[attune.Version]*versionLedger)}
+		it = &itemLedger{key: attune.Key{Text: []byte(ev.Key), Hash: ev.Hash}, names: l.namesLocked(h, ev.Key), versions: make(map[attune.Version]*versionLedger)}
 		it.spreads, it.records = make(map[attune.Version]spread), make(map[*simcache.Server]attune.Version)
 		h.shard.items[ev.Hash] = it
-		l.byName[it.name] = it
+		for _, name := range it.names {
+			l.byName[name] = it
+		}
 	}
 	reached := it.spreads[ev.Version]
 	reached.first = cmp.Or(reached.first, time.Now())
@@ -278,7 +294,7 @@ func (l *ledger) noteLostRecord(s *simcache.Server, name string, record []byte) 
 // serverWith returns the one of some servers that has the value, or nil.
 func (v *versionLedger) serverWith(servers []*simcache.Server) *simcache.Server {
 	for _, s := range servers {
-		if versionOfRecord(s.Value(v.name)) == v.stored {
+		if slices.ContainsFunc(v.names, func(name string) bool { return versionOfRecord(s.Value(name)) == v.stored }) {
 			return s
 		}
 	}

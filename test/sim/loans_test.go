@@ -308,7 +308,7 @@ func TestSimCopyEndsAtACutover(t *testing.T) {
 			"the lender is cut off":               func(w *world, _ *cachingProxy, lender *machine) { w.partition(lender) },
 			"the lender is cut off from one peer": func(w *world, _ *cachingProxy, lender *machine) { w.breakLink(lender, w.bystander(lender)) },
 		} {
-			for _, step := range []int{migrationCopied, cutover.steps - 1} {
+			for _, step := range []int{cutover.steps / 3, cutover.steps - 1} {
 				t.Run(fmt.Sprintf("%v/%s after step %d", cutover.change, name, step), func(t *testing.T) {
 					simulate(t, lending(t, longestLease, shape{controllers: 3, shards: cutover.shards}), func(w *world) {
 						time.Sleep(5 * time.Second) // until the preferred replicas lead
@@ -339,7 +339,7 @@ func (w *world) requireFreshAcross(p *cachingProxy, change func(lender *machine)
 	lender := w.lender()
 	change(lender)
 	hasMoved := func() bool {
-		return w.journal.count("resharded: clients use the new shards")+w.journal.count("the keys of a keyspace have migrated") > 0
+		return w.journal.count(adoptedMessage)+w.journal.count("the keys of a keyspace have migrated") > 0
 	}
 	for end := time.Now().Add(4 * time.Second); !hasMoved() && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)

@@ -266,9 +266,10 @@ func (j *journal) noteFailedHandover(line []byte) {
 
 // handoverFailedSince reports whether a replica has logged, at a time or later, that no peer has confirmed its values.
 func (j *journal) handoverFailedSince(since time.Time, h *holder) bool {
+	number := j.numberOf(h)
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return !j.unpassed[groupMember{h.number, h.machine.name}].Before(since)
+	return !j.unpassed[groupMember{number, h.machine.name}].Before(since)
 }
 
 func (j *journal) noteAlarm(line []byte) {
@@ -330,4 +331,12 @@ func (j *journal) noteSurvivor(fields []byte) {
 		}
 	}
 	j.alone = append(j.alone, s)
+}
+
+// numberOf returns the number by which the logs now name the shard of a replica; 0 for the only one.
+func (j *journal) numberOf(h *holder) int {
+	if h.number == 0 && j.count(adoptedMessage) == 0 {
+		return 0
+	}
+	return h.mapNumber()
 }

@@ -46,7 +46,7 @@ func (j *judge) mergedInto(h *holder, replicas []*holder) map[int]int {
 	defer j.mu.Unlock()
 	targets := make(map[int]int)
 	for _, m := range slices.Backward(j.migrations) {
-		if !slices.Contains(m.sources, h.number) {
+		if !slices.Contains(m.sources, h.mapNumber()) {
 			continue
 		}
 		for _, other := range replicas {

@@ -165,7 +165,7 @@ func TestSimMissingDuringAResharding(t *testing.T) {
 		unlimited := w.config(w.n(1)) // or the copy would give up waiting for the backfill
 		unlimited.RepairRate = 0
 		w.must(w.n(1).process.node.Load().Reconfigure(unlimited))
-		w.awaitMessage("resharded: clients use the new shards")
+		w.awaitMessage("the keys of a keyspace have migrated")
 		w.awaitHealthy()
 		w.must(w.have(items, value))
 	})

@@ -19,9 +19,9 @@ type fullCache struct {
 	value string
 }
 
-// everyFullCache runs a test over each kind of backend. Its sessions are the coldest items of a cache that is nearly full,
+// everyFullCache runs a test over each kind of backend, with an adopted shard and with several. Its sessions are the coldest items of a cache that is nearly full,
 // and are a percentage of all.
-func everyFullCache(t *testing.T, shards, percent int, test func(w *world, c fullCache, sessions []string)) {
+func everyFullCache(t *testing.T, percent int, test func(w *world, c fullCache, sessions []string)) {
 	smallIndex := func(c *controller.Config) {
 		usePebble(c)
 		c.MemoryLimit, c.HotCache, c.MaxItemSize = 8<<20, 0, 64<<10
@@ -31,13 +31,15 @@ func everyFullCache(t *testing.T, shards, percent int, test func(w *world, c ful
 		"servers": {trio(), serverItems * 9 / 10, fillerValue},
 		"pebble":  {shape{controllers: 2, durable: true, tune: smallIndex}, 85_000, "v"},
 	} {
-		c.shards = shards
 		t.Run(name, func(t *testing.T) {
-			everyLevel(t, outerLevels, c.shape, func(w *world) {
+			twoLayouts(t, c.shape, func(w *world) {
 				sessions := c.store(w, "s:", percent)
 				time.Sleep(10 * time.Second)
 				c.store(w, "a", 100-percent)
 				time.Sleep(time.Second)
+				if !w.sharded() {
+					w.adopt(3)
+				}
 				test(w, c, sessions)
 			})
 		})
@@ -55,7 +57,7 @@ func (c fullCache) store(w *world, prefix string, percent int) []string {
 }
 
 func TestSimMigrationEvictsNoProtectedItem(t *testing.T) {
-	everyFullCache(t, 2, 5, func(w *world, c fullCache, sessions []string) {
+	everyFullCache(t, 5, func(w *world, c fullCache, sessions []string) {
 		var later []string
 		w.onStep.Store(new(func(m *machine, _ config.Change, step int) {
 			if m == w.n(1) && step == migrationHasRoom { // clients replace all other items
@@ -72,7 +74,7 @@ func TestSimMigrationEvictsNoProtectedItem(t *testing.T) {
 }
 
 func TestSimProtectedItemsThatDoNotFitAreRefused(t *testing.T) {
-	everyFullCache(t, 2, 60, func(w *world, _ fullCache, _ []string) {
+	everyFullCache(t, 60, func(w *world, _ fullCache, _ []string) {
 		before := w.items()
 		changes := [][]string{
 			{"s:", "eviction=none", "memory=20%"}, // they exceed the new share
@@ -108,15 +110,5 @@ func TestSimFailedMigrationEndsItsProtection(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		w.pourAll(w.n(1), keys("b", 2500))
 		w.must(w.have(sessions, ""))
-	})
-}
-
-func TestSimFirstKeyspaceEvictsNoProtectedItem(t *testing.T) {
-	simulate(t, shape{level: linearizable, controllers: 3, tune: sharedCache(policy.Adaptive)}, func(w *world) {
-		w.pourAll(w.n(1), withSessions(1100))
-		_, err := w.command(w.n(1), "/estimate", "action", "set", "prefix", "sessions:", "option", "eviction=none", "option", "memory=45%")
-		if err == nil || !strings.Contains(err.Error(), "that it is to protect") {
-			w.t.Errorf("got %v", err)
-		}
 	})
 }

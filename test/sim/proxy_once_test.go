@@ -253,14 +253,14 @@ func TestSimProxyRepeatsWritesBesideAnEventualKeyspace(t *testing.T) {
 // The new shards lack the receipts of the old ones, so writes may fail. But none is executed twice.
 func TestSimProxyCountsExactlyWhileACutoverIsInterrupted(t *testing.T) {
 	changes := map[config.Change]struct {
-		shards, steps int
-		begin         func(w *world) error
+		shards, holds, steps int
+		begin                func(w *world) error
 	}{
-		config.Resharding: {1, reshardSteps, func(w *world) error { return w.reshard(w.n(1), 2, 3) }},
-		config.Migration:  {2, migrationSteps, func(w *world) error { return w.setKeyspace(w.n(1), "count", "shards=2") }},
+		config.Resharding: {1, reshardHolds, reshardSteps, func(w *world) error { return w.reshard(w.n(1), 2, 3) }},
+		config.Migration:  {2, migrationHolds, migrationSteps, func(w *world) error { return w.setKeyspace(w.n(1), "count", "shards=2") }},
 	}
 	for change, c := range changes {
-		for step := reshardHolds; step < c.steps; step++ {
+		for step := c.holds; step < c.steps; step++ {
 			t.Run(fmt.Sprint(change, step), func(t *testing.T) {
 				everyLevel(t, orderedLevels[:1], shape{controllers: 3, shards: c.shards, durable: true}, func(w *world) {
 					w.net.SetQuality(5*time.Millisecond, 0)

@@ -39,7 +39,7 @@ var milestones = []struct {
 	seeds int
 }{
 	{"a shard has moved to this controller", quickSeeds},
-	{"resharded: clients use the new shards", 200},
+	{adoptedMessage, 200},
 	{"resharding failed", 200},
 	{"the keys of a keyspace have migrated", 200},
 	{"a keyspace could not be changed", 200},

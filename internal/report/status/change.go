@@ -16,6 +16,8 @@ type Estimate struct {
 	Unmatched []string `json:"unmatched,omitempty"`
 	// Partial is set if a controller has not sent its figures, or cannot list its keys.
 	Partial bool `json:"partial,omitempty"`
+	// Irreversible is set if the change gives the cluster its first map, which the previous release cannot read.
+	Irreversible bool `json:"irreversible,omitempty"`
 }
 
 // MayEvict reports whether the change needs the operator's consent: it evicts items, or that cannot be ruled out.
@@ -35,7 +37,7 @@ type KeyspaceChange struct {
 
 // Resharding is the progress of a change from one shard to several.
 type Resharding struct {
-	Items  int64  `json:"items"`  // the number of items when the copy began
+	Items  int64  `json:"items"`  // the number of items to copy
 	Copied int64  `json:"copied"` // an item that changes is copied again
 	Ended  bool   `json:"ended"`
 	Error  string `json:"error,omitempty"` // why the cluster keeps its one shard

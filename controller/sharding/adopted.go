@@ -1,0 +1,62 @@
+package sharding
+
+import (
+	"slices"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/shard"
+)
+
+// An adopted replica began as the only shard of its cluster: see reshard.go. It differs from other replicas of shard 1 for as long
+// as it exists. It has the id of its controller in its group, the top of the data directory, and the whole backend, where its keys
+// have no prefix and its records an earlier generation.
+
+// incarnationOf returns the incarnation of an assignment for package cluster.
+func incarnationOf(a placement.Assignment) uint16 {
+	if a.Adopted {
+		return cluster.Adopted
+	}
+	return a.Incarnation
+}
+
+// replicaID returns the id of the replica of an assignment in its group.
+func replicaID(a placement.Assignment) uint64 { return cluster.ReplicaID(a.ID, incarnationOf(a)) }
+
+// adoptedBy returns the assignment of the adopted replica of a controller, and whether m lists one. m may be nil.
+func adoptedBy(m *placement.Map, controller uint64) (placement.Assignment, bool) {
+	if m == nil {
+		return placement.Assignment{}, false
+	}
+	for _, a := range m.Shards[shard.AdoptedNumber-1].All() {
+		if a.Adopted && a.ID == controller {
+			return a, true
+		}
+	}
+	return placement.Assignment{}, false
+}
+
+// adopt takes over the only shard, whose engine has port. first is the first map, which lists it.
+func (mgr *Manager) adopt(only *shard.Shard, port *cluster.Port, first *placement.Map) {
+	rep := &localReplica{life: life{condition: filled}, number: shard.AdoptedNumber, port: port, grace: retireAfter}
+	rep.assignment, _ = adoptedBy(first, mgr.id)
+	port.SetReplicas(incarnations(&first.Shards[rep.number-1]))
+	rep.sh = only.Adopt()
+	mgr.mu.Lock()
+	mgr.replicas[rep.number], mgr.changed = rep, true
+	if only.Group != nil { // changes of the leader are no sum: the metadata group continues them
+		mgr.past.Raft.Terms = only.Group.Status().Terms
+	}
+	mgr.mu.Unlock()
+	mgr.reconcile()
+}
+
+// adoptedHasLeftLocked reports whether no replica needs the records without a prefix on the servers of this controller. shared
+// means that peers use these servers, too.
+func (mgr *Manager) adoptedHasLeftLocked(newest *placement.Map, shared bool) bool {
+	if rep := mgr.replicas[shard.AdoptedNumber]; !newest.IsAdoption() || (rep != nil && rep.assignment.Adopted) {
+		return false
+	}
+	usesServers := func(a placement.Assignment) bool { return a.Adopted && (shared || a.ID == mgr.id) }
+	return !slices.ContainsFunc(newest.Shards[shard.AdoptedNumber-1].All(), usesServers)
+}
