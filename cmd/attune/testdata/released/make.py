@@ -224,9 +224,9 @@ def without_owner(member):
     member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
     return member
 
-def make(name, flags, sig, n=1, big=False, steps=(), restore=None):
+def make(name, flags, sig, n=1, big=False, steps=(), restore=None, during=None):
     """steps are commands that change the cluster. With restore, the flags of the controller that it is
-    restored to, the archive is a snapshot."""
+    restored to, the archive is a snapshot. during is a command in whose middle the cluster is stopped."""
     if ARGS.names and name not in ARGS.names:
         return
     dir = os.path.join(WORK, name)
@@ -250,6 +250,10 @@ def make(name, flags, sig, n=1, big=False, steps=(), restore=None):
             time.sleep(.3)  # for the peers at causal and eventual
         if restore:
             cluster.run("snapshot", "save", dir + "/all.snap")
+        if during:
+            command = subprocess.Popen([ATTUNE, *during.split(), "--admin", cluster.admins[0]], stderr=subprocess.PIPE)
+            next(line for line in command.stderr if b"opied" in line)
+            command.kill()
     finally:
         cluster.stop(sig)
     assert result.setdefault("items", expected(items)) == expected(items)
@@ -294,6 +298,10 @@ make("keyspaces-term", lin + table + D, T, n=3, steps=changes)
 make("keyspaces-kill", lin + table + always + D, K, n=3, steps=changes)
 make("linearizable-pebble-shards-kill", lin + shards + always + P, K, n=3, big=True)
 make("eventual-pebble-shards-term", ev + shards + P, T, n=3)
+slowly = ["--repair-rate", "16KiB"]
+make("linearizable-resharding-kill", lin + always + slowly + D, K, n=3, during="shards 4 --replicas 2")
+make("eventual-resharding-kill", ev + always + slowly + P, K, n=3, during="shards 4 --replicas 2")
+make("causal-migration-kill", causal + shards + always + slowly + D, K, n=3, during="shards 3")
 make("shards-snapshot", lin + shards, T, n=3, restore=ev)
 make("keyspaces-snapshot", lin + table + D, T, n=3, steps=changes, restore=lin + ["--shards", "2", "--keyspaces", "img: level=eventual"])
 with open(OUT + "/expected.json", "w") as f:
