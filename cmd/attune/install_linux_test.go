@@ -13,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/cmd/attune/internal/setup"
+	"github.com/attunekv/attune/internal/access/users"
 	"github.com/attunekv/attune/test/attunetest"
 )
 
@@ -163,4 +164,31 @@ func TestFromInitToTheFirstSet(t *testing.T) {
 		})
 	}
 	want(web.attune("get greeting"), "hello")
+}
+
+// The last section of docs/topics/add-application.md.
+func TestRunningProxyMovesFromAPortToALogin(t *testing.T) {
+	t.Parallel()
+	attunetest.Slow(t)
+	p, listen, port, admin := newProxyProcess(t), attunetest.FreeAddr(t), attunetest.FreeAddr(t), attunetest.FreeAddr(t)
+	token := file(t, strings.Repeat("t", 32))
+	startServe(t, "--listen", listen+","+port+"?namespace=shop", "--admin", admin, "--admin-token-file", token, "--op-timeout", opTimeout,
+		"--peer", attunetest.FreeAddr(t), "--gossip", attunetest.FreeAddr(t), "--auth-file", file(t, "shop:secret prefix=shop:\n"+users.KeyLine()))
+	common := "listen = " + p.listen + "\nstate-dir = " + p.path("state")
+	p.configure(common, "controllers = "+port, "user = shop", "password-file = "+file(t, "secret"))
+	p.start()
+	open := dial(t, "tcp", p.listen)
+	open.send("set cart 0 0 6\r\napples\r\n")
+	open.expect("STORED\r\n")
+
+	added, errs, _ := run(t, "", "app", "add", "shop", "--admin", admin, "--admin-token-file", token)
+	if !strings.Contains(added, "controllers = "+listen+"\n") || !strings.Contains(errs, "already has items") {
+		t.Fatalf("app add prints %s%s", added, errs)
+	}
+	p.configure(common, added)
+	p.reload("ok", 1)
+	for _, c := range []*wire{open, dial(t, "tcp", p.listen)} {
+		c.send("get cart\r\n")
+		c.expect("VALUE cart 0 6\r\napples\r\nEND\r\n")
+	}
 }
