@@ -41,6 +41,7 @@ func TestWhoAdaptsThreads(t *testing.T) {
 		"pebble":         {func(c *Config) { c.Backend = "pebble:///data" }, false},
 		"a named pebble": {func(c *Config) { c.KeyspaceBackends = map[string]string{"disk": "pebble:///data"} }, false},
 		"auth-file":      {func(c *Config) { c.AuthFile = "/users" }, false},
+		"TLS":            {func(c *Config) { c.Listen = []string{":8000", "mtls::8443"} }, false},
 		"no cluster":     {func(c *Config) { c.Level = consistency.Eventual }, false},
 	} {
 		c := Default()
