@@ -80,19 +80,26 @@ func TestTryWritesOfSeveralStreamsShareAWrite(t *testing.T) {
 
 // With the notification, an idle stream could get to the head of the line, and block the large writes of all others.
 func TestCompleteWriteEndsTheWaitForRoom(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		near, far := net.Pipe()
-		defer far.Close()
-		trunk, _ := newTrunk(connOf(near), key{}, &account{limit: mediumWindow}, nil)
-		trunk.main.start()
-		defer trunk.Wait()
-		defer trunk.Abort()
-		s, _ := trunk.Open()
-		s.notification = notification{func(bool) { t.Error("a stream without output is told of room") }, true}
-		if n, err := s.TryWrite([][]byte{[]byte("x")}); n != 1 {
-			t.Fatal(n, err)
+	playOnOneLane(t, func(s *Stream) {
+		await(s, false)
+		memory, output := s.trunk.memory, make([]byte, 1000)
+		all := memory.Limit() + 1
+		memory.Add(all) // the queue of the lane is short now
+		for n := len(output); n == len(output); synctest.Wait() {
+			n, _ = s.TryWrite([][]byte{output})
 		}
-		s.Close()
+		s.Notify(true, func(bool) { t.Error("a stream without output is told of room") })
+		memory.Add(-all) // this makes room, but notifies no stream
+		if n, err := s.TryWrite([][]byte{output}); n != len(output) {
+			t.Errorf("the write takes %d bytes: %v", n, err)
+		}
+		s.trunk.Flush()
+		time.Sleep(time.Second)
+	}, func(p *pair) {
+		p.exchange(p.first, 1, 1)
+		p.main.Store(hundredMbit)
+		_, _ = p.open().Write([]byte("x"))
+		time.Sleep(time.Minute)
 	})
 }
 
