@@ -79,16 +79,19 @@ func TestSimExcuseOfARecordThatALostDeleteHasRemoved(t *testing.T) {
 	cluster := coldTrio
 	cluster.level, cluster.sharers = causal, 3
 	judged(t, cluster, func(s *story, _ witness) {
-		for _, key := range []string{"deleted", "deleted-and-set", "set"} {
+		for _, key := range []string{"deleted", "deleted-and-set", "set", "renewed"} {
 			s.execute(s.n(2), history.Set, key)
 		}
 		s.began = s.load.now()
 		s.split(s.n(1))
 		s.execute(s.n(1), history.Delete, "deleted")
 		s.execute(s.n(1), history.Delete, "deleted-and-set")
+		s.execute(s.n(1), history.Delete, "renewed")
 		s.kill(s.n(1))
 		s.crashed = s.load.now()
+		s.execute(s.n(2), history.Set, "renewed")
 		s.split(s.n(2))
+		s.execute(s.n(3), history.Set, "renewed")
 		s.execute(s.n(3), history.Set, "deleted-and-set")
 		s.execute(s.n(3), history.Set, "set")
 		s.excuseEpisode()
@@ -96,6 +99,7 @@ func TestSimExcuseOfARecordThatALostDeleteHasRemoved(t *testing.T) {
 		s.excuses("a lost delete", s.acceptsLoss(n2, "deleted"))
 		s.excuses("a lost delete before a set", s.acceptsLoss(n2, "deleted-and-set"))
 		s.rejects("a set that is not lost", s.acceptsLoss(n2, "set"))
+		s.rejects("a lost delete that is older than the value", s.acceptsLoss(n2, "renewed"))
 	})
 }
 

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"net/netip"
 	"testing"
 	"time"
@@ -42,6 +43,41 @@ func TestSimFollowerAheadOfItsLeaderCausesNoLoss(t *testing.T) {
 			w.must(w.have(items, m.name))
 		}
 		w.awaitFilled()
+		if reports := w.lossReports(loss.Backend); reports > 0 {
+			w.t.Errorf("data_loss is logged %d times", reports)
+		}
+	})
+}
+
+// A follower loses a value that it has committed, and that no other member has applied yet. Its read needs no barrier, which would take
+// the held acknowledgement along. So the leader gets the question for the value while it is behind, and must not deny that it has it.
+func TestSimLeaderThatIsBehindDeniesNoValue(t *testing.T) {
+	everyLevel(t, orderedLevels[:1], coldTrio, func(w *world) {
+		leader := w.leader(w.machines...)
+		writer, third := w.except(leader)[0], w.except(leader)[1]
+		items := w.fill(writer, "k", 10, "first")
+		w.net.SetDistance(func(from, to netip.Addr) time.Duration {
+			if from == leader.ip && to == third.ip {
+				return 60 * time.Millisecond
+			}
+			return 0
+		})
+		for _, key := range items {
+			time.Sleep(w.between(300*time.Millisecond, 400*time.Millisecond)) // a tick would send the acknowledgement, too
+			w.do(writer, history.Op{Kind: history.Set, Key: key, Value: "second"})
+			for end := time.Now().Add(patience); !bytes.HasSuffix(writer.servers[0].Value(key), []byte("second")); {
+				if time.Now().After(end) {
+					w.t.Fatalf("the server does not get %s", key)
+				}
+				time.Sleep(time.Millisecond)
+			}
+			time.Sleep(time.Millisecond) // until the follower knows that, and has dropped the value from its queue
+			loseValues(writer)
+			out := w.do(writer, history.Op{Kind: history.Get, Key: key, Read: history.ReadOptions{Level: "eventual"}})
+			if out.Status != history.Hit || out.Value != "second" {
+				w.t.Errorf("the get of %s has %v", key, out)
+			}
+		}
 		if reports := w.lossReports(loss.Backend); reports > 0 {
 			w.t.Errorf("data_loss is logged %d times", reports)
 		}
