@@ -140,7 +140,7 @@ func serve(s settings.Settings, read func() (settings.Settings, error), stopSign
 	adapting, useAllThreads := context.WithCancel(context.Background())
 	defer useAllThreads()
 	if s.AdaptsThreads() {
-		go threads.Adapt(adapting)
+		go threads.Adapt(adapting, threads.RunningOrWaiting)
 	}
 	var failed error
 	var signalled time.Time // when the first signal arrived

@@ -22,18 +22,32 @@ const (
 	calmFor   = time.Second
 )
 
+// Load says which time of the process's threads counts as its load.
+type Load int
+
+const (
+	// Running is the time on a core. Where other processes keep all cores busy, the process therefore stays on one thread.
+	Running Load = iota
+	// RunningOrWaiting adds the time in which threads wait for a core. So a process with much work competes with all of its threads.
+	RunningOrWaiting
+)
+
 // Adapt changes GOMAXPROCS between 1 and what the process may use, until ctx ends. It returns at once on systems other
 // than Linux.
-func Adapt(ctx context.Context) {
+func Adapt(ctx context.Context, load Load) {
 	if cpuTime == nil {
 		return
+	}
+	clock := cpuTime
+	if load == RunningOrWaiting {
+		clock = withWaits(cpuTime, runQueueTime)
 	}
 	useAll := runtime.SetDefaultGOMAXPROCS // it follows the limit of a container, but ignores the environment
 	if os.Getenv("GOMAXPROCS") != "" {
 		chosen := runtime.GOMAXPROCS(0)
 		useAll = func() { runtime.GOMAXPROCS(chosen) }
 	}
-	adapt(ctx, cpuTime, func() { runtime.GOMAXPROCS(1) }, useAll)
+	adapt(ctx, clock, func() { runtime.GOMAXPROCS(1) }, useAll)
 }
 
 // adapt calls useOne and useAll in turn, as the growth of cpuTime demands. Its last call is useAll.

@@ -56,7 +56,7 @@ func TestAdaptKeepsTheLimitOfTheEnvironment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), lookEvery/2)
 		defer cancel()
-		Adapt(ctx)
+		Adapt(ctx, Running)
 	})
 	if now := runtime.GOMAXPROCS(0); now != chosen {
 		t.Errorf("GOMAXPROCS is %d", now)
