@@ -280,8 +280,11 @@ func (st *setting) clean(v string) string {
 }
 
 // withoutPassword makes unvalidated text safe to quote in a message. If a URL in the text may contain a
-// password, everything after the first scheme is cut off.
+// password, everything after the first scheme is cut off. So is the rest of a line for the setting password.
 func withoutPassword(text string) string {
+	if strings.HasPrefix(strings.ToLower(text), passwordKey) {
+		return passwordKey + " ..."
+	}
 	before, rest, isURL := strings.Cut(text, "://")
 	if isURL && (strings.Contains(rest, "@") || strings.Contains(strings.ToLower(rest), "password=")) {
 		return before + "://..."

@@ -120,7 +120,7 @@ func (c *change) undo(why error) error {
 	if failed != nil {
 		return fmt.Errorf("%w\nthe former files could not be put back: %w", why, failed)
 	}
-	return fmt.Errorf("nothing is changed: %w", why)
+	return fmt.Errorf("the files have their former content: %w", why)
 }
 
 // shareCertificate reports whether two texts in PEM format have a block in common. While a CA is being replaced, a file has two.

@@ -110,8 +110,8 @@ func (d directory) init(out io.Writer, hosts []string, memoryLimit string) error
 	}
 	tars[0] = d.path(tars[0])
 	fmt.Fprintf(out, "wrote %s; keep this directory, as it has the CA\n", inWords(tars))
-	if added := without(hosts, former); len(former) > 0 && len(added) > 0 {
-		fmt.Fprintf(out, "note: %s will get config.ini and users from this directory; if the running controllers have newer ones, copy those here, and repeat the command\n", inWords(added))
+	if len(former) > 0 {
+		fmt.Fprintln(out, "note: a new or reinstalled machine gets config.ini and users from this directory; if the running controllers have newer ones, as after a revocation, copy those here, and repeat the command")
 	}
 	return d.removeTars(without(former, hosts))
 }

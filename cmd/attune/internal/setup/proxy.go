@@ -169,7 +169,7 @@ func (m *Machine) setDefaultServer(at string) error {
 	if err != nil {
 		return err
 	}
-	if len(config.Keys()) > 0 {
+	if len(config.Keys()) > 0 || m.isActive(controllerUnit) {
 		if config.Value(settings.ClientServer) != at {
 			fmt.Fprintf(m.Warnings, "attune: note: commands such as attune get reach this application only with --server %s\n", at)
 		}

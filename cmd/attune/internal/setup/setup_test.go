@@ -242,7 +242,7 @@ func TestInstallOfAControllerRefuses(t *testing.T) {
 	m.refuses(own[:700], "", "damaged")
 	m.refuses("", "", "the command before may have failed")
 	m.refuses(strings.Repeat("x", maxInput+1), "", "more than 16 MiB")
-	for command, reason := range map[string]string{"getent": "install the package", "attune serve --check": "nothing is changed: a mistake"} {
+	for command, reason := range map[string]string{"getent": "install the package", "attune serve --check": "the files have their former content: a mistake"} {
 		m.fails = map[string]string{command: "attune: a mistake"}
 		m.refuses(own, "", reason)
 	}
@@ -310,7 +310,7 @@ func TestProxiesAreInstalledAndRotated(t *testing.T) {
 	}
 	for _, command := range []string{"attune proxy --check", "systemctl reload"} {
 		m.fails = map[string]string{command: "a mistake"}
-		m.refuses(d.application("shop", "six"), "", "nothing is changed")
+		m.refuses(d.application("shop", "six"), "", "the files have their former content")
 	}
 }
 
