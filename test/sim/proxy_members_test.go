@@ -278,6 +278,53 @@ func TestSimProxySendsNoLoginToAnotherCluster(t *testing.T) {
 	})
 }
 
+// atLearnedController kills n1, the only controller that the proxy lists, and returns the one that it then uses.
+func (p *learner) atLearnedController() *machine {
+	w := p.w
+	p.awaitMembers(w.machines...)
+	w.kill(w.n(1))
+	p.serves(w.running()...)
+	return w.machines[slices.Index(addrsOf(w.machines...), p.current())]
+}
+
+// owe sends deletes that must fail, and returns when they have.
+func (p *learner) owe(keys []string) {
+	for _, key := range keys {
+		c := p.w.pipelineTo(p.Target)
+		if c.ask("delete "+key+"\r\n", "DELETED\r\n") == nil {
+			p.w.t.Fatal("a delete is executed")
+		}
+		c.Close()
+	}
+}
+
+func TestSimProxyPaysNoDebtToAnotherCluster(t *testing.T) {
+	everyLevel(t, linearizableOnly, shape{controllers: 3}, func(w *world) {
+		p := w.startLearner(addrsOf(w.n(1))...)
+		used := p.atLearnedController()
+		w.kill(w.except(used, w.n(1))...)
+		time.Sleep(time.Second) // so the proxy stays at the last one
+		w.kill(used)
+		p.owe([]string{"k"})
+		w.startForeign(used)
+		w.requireNoLogin(used)
+	})
+}
+
+// The commands for these debts exceed the window of a stream.
+func TestSimProxyPaysItsDebtsAtALearnedController(t *testing.T) {
+	everyLevel(t, linearizableOnly, shape{controllers: 3, durable: true}, func(w *world) {
+		items := w.fill(w.n(1), strings.Repeat("k", 240), 130, "old")
+		p := w.startLearner(addrsOf(w.n(1))...)
+		p.atLearnedController()
+		learned := w.running()
+		w.kill(learned...)
+		p.owe(items)
+		w.start(learned...)
+		w.await("the old values are removed", func() error { return w.have(items, "") })
+	})
+}
+
 // The second port stands for a relay: it leads to a controller, but is not the address that the cluster lists.
 func TestSimProxyLearnsNothingAtAnotherAddress(t *testing.T) {
 	s := shape{controllers: 3, tune: func(c *controller.Config) {
