@@ -9,6 +9,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/readrule"
 )
@@ -51,6 +52,14 @@ func (a *avoided) has(id uint64) bool {
 	return found
 }
 
+// spreads reports whether all that a batch forwards may be tentative. Otherwise its reads share the calls that its other commands need anyway.
+func (rt *Router) spreads(table *Table, b *Batch) bool {
+	needsUsualHolder := func(sub *subBatch) bool {
+		return !rt.isLocal(table, sub) && (!sub.mayBeTentative(table) || rt.fallsBack(table, sub.number))
+	}
+	return b.positions != nil && !slices.ContainsFunc(b.subs, needsUsualHolder)
+}
+
 // mayBeTentative reports whether a sub-batch has only linearizable reads that can be given up and repeated without any effect.
 func (sub *subBatch) mayBeTentative(table *Table) bool {
 	space := table.Map.Space(sub.number)
@@ -60,6 +69,12 @@ func (sub *subBatch) mayBeTentative(table *Table) bool {
 	hasEffect := func(op attune.Op) bool { return !op.IsRepeatableRead() || op.Numbered() }
 	hasOwnLevel := func(rule readrule.Rule) bool { return rule.Demands() }
 	return sub.repeatable() && !slices.ContainsFunc(sub.ops, hasEffect) && !slices.ContainsFunc(sub.rules, hasOwnLevel)
+}
+
+// fallsBack reports whether a follower that is behind may answer the reads of a shard from its own copy.
+func (rt *Router) fallsBack(table *Table, number int) bool {
+	fallback := table.Keyspace(number).Reads.Or(rt.env.InUse().Reads).Fallback
+	return fallback == keyspace.Stale || fallback == keyspace.Local
 }
 
 // executeTentatively is like execute, but also returns the sub-batches that have no good results after tentativeWait.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/lab/history"
@@ -105,6 +106,19 @@ func TestSimForwardedReadsDoNotWaitForAFollower(t *testing.T) {
 			})
 		})
 	}
+}
+
+// With a fallback, a follower that is behind would answer from its own copy, although the leader is well.
+func TestSimForwardedReadsWithAFallbackGoToTheLeader(t *testing.T) {
+	s := shape{controllers: 4, replicas: 3, keyspaces: `"" shards=1`, tune: func(c *controller.Config) { c.Reads.Fallback = keyspace.Local }}
+	everyLevel(t, []consistency.Level{linearizable}, s, func(w *world) {
+		holders := w.holders(w.firstShard())
+		at, leader := w.bystander(holders...), w.named(w.firstShard().Leader)
+		w.awaitReadyPeers(at)
+		if got := w.servers(at, holders); !slices.Equal(got, []*machine{leader}) {
+			w.t.Errorf("%v have served the reads, want %v", got, leader)
+		}
+	})
 }
 
 // Whichever holder a connection prefers, exactly one client wins the renewal of a stale item.
