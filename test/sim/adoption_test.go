@@ -251,6 +251,18 @@ func TestSimDelayedFlushOutlastsAnAdoption(t *testing.T) {
 	})
 }
 
+// The migration would fail, and the adoption before it could not be undone.
+func TestSimFirstKeyspaceIsRefusedBeforeTheAdoptionIfAFlushIsPending(t *testing.T) {
+	everyLevel(t, outerLevels, shape{controllers: 3, shards: 1}, func(w *world) {
+		w.say(w.n(1), "flush_all 3000\r\n", "OK\r\n")
+		time.Sleep(time.Second)
+		_, err := w.command(w.n(1), "/estimate", "action", "set", "prefix", "s:", "option", "memory=20%") // the command's first step
+		if err == nil || !strings.Contains(err.Error(), "flush_all is pending") {
+			w.t.Errorf("the estimate has the result %v", err)
+		}
+	})
+}
+
 // The first keyspace takes its share, and copies only its own keys.
 func TestSimFirstKeyspaceKeepsAFullCache(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 3, tune: sharedCache(policy.LRU)}, func(w *world) {
