@@ -32,7 +32,7 @@ type Hooks struct {
 	// AfterStep is called after each step, counted from 0, that this controller executes as the coordinator of a
 	// resharding or as a participant in a migration. The change waits until AfterStep returns.
 	AfterStep func(change Change, step int)
-	// Observe, if set, is called for each new replica that stores the items of clients, before its first use. Its
+	// Observe, if set, is called for each new replica, with the number of its shard or [MetadataGroup], before its first use. Its
 	// result is called before the replica's backend is closed.
 	Observe func(shard int, level consistency.Level, r *replica.Replica) (closing func())
 }
@@ -60,3 +60,6 @@ func (h *Hooks) Stepped(change Change, step int) {
 		h.AfterStep(change, step)
 	}
 }
+
+// MetadataGroup is the shard that [Hooks.Observe] gets for a replica of the metadata group.
+const MetadataGroup = -1

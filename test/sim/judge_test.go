@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/index"
@@ -82,6 +83,9 @@ func newJudge(p plan) *judge {
 func (j *judge) hook(m *machine) func(int, consistency.Level, *replica.Replica) func() {
 	p, servers := m.process, m.servers
 	return func(shard int, level consistency.Level, r *replica.Replica) func() {
+		if shard == config.MetadataGroup {
+			return func() {}
+		}
 		h := &holder{machine: m, process: p, servers: servers, number: shard, level: level, replica: r}
 		j.open(h)
 		r.Observe(witness{j, h})
