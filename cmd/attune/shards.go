@@ -35,9 +35,9 @@ them. With eviction = none, the command is refused if the copies do not fit. Eve
 prints how many items are copied, the rate, and the time left. At the end, commands wait for a
 moment, and then go to the new shards.
 
-All controllers must run. If a controller fails meanwhile, the keys stay in their shards, and you can
-repeat the command. The first call gives the cluster a map of shards, which makes keyspaces possible.
-With NUMBER 1, it copies nothing. After that call, you cannot go back to release 0.10.0.
+All controllers must run. If a controller fails meanwhile, the keys stay in their shards, and you
+can repeat the command. The first call gives the cluster a map of shards, which makes keyspaces
+possible. With NUMBER 1, it copies nothing. After that call, you cannot go back to release 0.10.0.
 
 Without NUMBER, --replicas changes how many controllers store each shard.
 
