@@ -28,5 +28,6 @@
 // The replica needs to know what the servers can hold (measure.go), what a record takes there (cost.go), whether they
 // still have it (probe.go), and which records there are (scan.go).
 //
-// The tests that need a server open the backend by its URL, and are in package kvadapter.
+// The tests of this backend are in this package, and take their servers from package kvtest. Those that cover both
+// memcached and Valkey, such as the tests of changes to the list of servers, are in package kvadapter.
 package memcached

@@ -9,5 +9,6 @@
 // The other files serve the replica's management of the servers: what they can hold (measure.go, limit.go), what a record
 // takes there (cost.go), whether they still have it (probe.go), and how many and which records there are (count.go, scan.go).
 //
-// The tests that need a server open the backend by its URL, and are in package kvadapter.
+// The tests of this backend are in this package, and take their servers from package kvtest. Those that cover both
+// memcached and Valkey, such as the tests of changes to the list of servers, are in package kvadapter.
 package valkey
