@@ -2,7 +2,6 @@ package repair
 
 import "testing"
 
-// The cases are the table in docs/design/backends.md.
 func TestPolicy(t *testing.T) {
 	none, all, missing := plan{none, false}, plan{everything, true}, plan{checked, true}
 	tryAll, tryMissing := plan{everything, false}, plan{checked, false}
