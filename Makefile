@@ -118,7 +118,7 @@ slow:
 	$(call stage,slow packages) $(STATIC) $(TEST) -count 1 -skip '^TestBulk' $(SLOW) ./protocol ./internal/servers/clienthash
 	$(call stage,simulated controllers) $(STATIC) $(TEST) -run '^TestSim' ./controller
 	$(call stage,commands and stored data) $(STATIC) $(TEST) ./cmd/attune
-	$(call stage,upgrades) $(STATIC) $(TEST) -count 1 -run '^TestUpgrade' ./test/faults
+	$(call stage,upgrades and power failures) $(STATIC) $(TEST) -count 1 -run '^Test(Upgrade|PowerFailure)' ./test/faults
 
 bulk:
 	$(call stage,bulk tests) $(STATIC) $(TEST) -run '^TestBulk' ./controller $(call OTHERS_WITH,^func TestBulk)

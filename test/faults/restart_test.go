@@ -55,7 +55,6 @@ func TestAllDurableKilled(t *testing.T) {
 // After a power failure the kernel has another boot id. What was not forced to the
 // disk may be gone, so that it counts for nothing; what was, is there.
 func TestPowerFailure(t *testing.T) {
-	onlyLong(t)
 	if runtime.GOOS != "linux" || os.Getuid() != 0 {
 		t.Skip("only root of a Linux can show a process another boot id")
 	}

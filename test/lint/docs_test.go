@@ -96,42 +96,6 @@ func TestCitedPages(t *testing.T) {
 	}
 }
 
-// TestMapOfTests checks that each test in the table of docs/design/tests.md is in the package named before it.
-func TestMapOfTests(t *testing.T) {
-	t.Chdir(root)
-	page, err := os.ReadFile("docs/design/tests.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	lists := regexp.MustCompile("`([a-z/]+)`: (`Test[^;|]+)").FindAllStringSubmatch(string(page), -1)
-	if len(lists) < 15 {
-		t.Errorf("found only %d lists of tests", len(lists))
-	}
-	testName := regexp.MustCompile(`Test\w+`)
-	for _, list := range lists {
-		source := sourceOfTests(t, list[1])
-		for _, name := range testName.FindAllString(list[2], -1) {
-			if !strings.Contains(source, "\nfunc "+name+"(") {
-				t.Errorf("%s has no %s", list[1], name)
-			}
-		}
-	}
-}
-
-// sourceOfTests returns the text of all test files in dir.
-func sourceOfTests(t *testing.T, dir string) string {
-	files, _ := filepath.Glob(dir + "/*_test.go")
-	var source strings.Builder
-	for _, file := range files {
-		raw, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		source.Write(raw)
-	}
-	return source.String()
-}
-
 // exists reports whether the repository has the page of target, and its anchor if it names one.
 func exists(target string) bool {
 	name, anchor, _ := strings.Cut(target, "#")

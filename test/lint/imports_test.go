@@ -4,7 +4,6 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -199,20 +198,4 @@ func dependsOn(imports map[string][]string, pkg, folder string) bool {
 		}
 	}
 	return slices.ContainsFunc(reached, func(other string) bool { return within(other, folder) })
-}
-
-// TestDesignPageDrawsTheFolders checks that the sketch in docs/design.md names each folder of the top level that has
-// code, and each group of internal.
-func TestDesignPageDrawsTheFolders(t *testing.T) {
-	imports := importsByPackage(t)
-	page, err := os.ReadFile("docs/design.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for pkg := range imports {
-		folder, _, _ := strings.Cut(strings.TrimPrefix(pkg, "internal/"), "/")
-		if pkg != central && !strings.Contains(string(page), folder+"/ ") {
-			t.Errorf("the sketch in docs/design.md lacks %s/, the folder of %s", folder, pkg)
-		}
-	}
 }

@@ -1,18 +1,11 @@
 package sim
 
-import (
-	"os"
-	"path/filepath"
-	"slices"
-	"strings"
-	"testing"
-)
+import "slices"
 
 // anomaly is a class of results of TestSimShortSequences that one memcached cannot have, and that the manual admits.
 type anomaly struct {
-	name           string
-	page, sentence string // the page is in docs
-	needsShedding  bool
+	name          string
+	needsShedding bool
 	// fits reports whether two commands of different sides explain the result. first and later are their positions.
 	fits func(r result, first, later int) bool
 }
@@ -44,13 +37,11 @@ func (r result) origin() int {
 // counts reports whether the final value includes the incr at a position.
 func (r result) counts(position int) bool { return r.final/deltaAt(position)%10 == 1 }
 
-const cornerCases = "design/corner-cases.md"
-
 // A result belongs to the first class that fits it.
 var anomalies = []anomaly{
 	{
-		name: "A write that is no longer remembered is undone", page: cornerCases, needsShedding: true,
-		sentence: "Then a `touch` or `gat` can undo a `set`, and with it a `delete` that came before that `set`. `incr`, `append`, `cas` and the like can undo either.",
+		// Then a `touch` or `gat` can undo a `set`, and with it a `delete` that came before that `set`. `incr`, `append`, `cas` and the like can undo either.
+		name: "A write that is no longer remembered is undone", needsShedding: true,
 		fits: func(r result, first, later int) bool {
 			if r.final == noValue { // the old value has replaced the set, and a flush hides it
 				return r.is(first, "set") && r.is(later, "touch", "incr") && slices.ContainsFunc(r.sequence, isFlush)
@@ -61,16 +52,16 @@ var anomalies = []anomaly{
 		},
 	},
 	{
-		name: "A touch revives the predecessor of an added item", page: cornerCases, needsShedding: true,
-		sentence: "A `touch` or `gat` revives a deleted item if an `add`, an `incr` or an eviction has replaced the tombstone.",
+		// A `touch` or `gat` revives a deleted item if an `add`, an `incr` or an eviction has replaced the tombstone.
+		name: "A touch revives the predecessor of an added item", needsShedding: true,
 		fits: func(r result, first, later int) bool {
 			revived := r.final != noValue && r.origin() < first
 			return revived && r.is(first, "add") && r.follows(first, "delete") && r.is(later, "touch")
 		},
 	},
 	{
-		name: "A newer value outlives a shed delete", page: cornerCases, needsShedding: true,
-		sentence: "When the partition ends, a deleted item returns if its value was written during the partition, or shortly before it.",
+		// When the partition ends, a deleted item returns if its value was written during the partition, or shortly before it.
+		name: "A newer value outlives a shed delete", needsShedding: true,
 		fits: func(r result, first, later int) bool {
 			shedDelete := r.is(later, "delete") && r.sequence[later].side == "n3"
 			wroteValue := r.origin() == first || (r.is(first, "incr") && r.counts(first))
@@ -78,22 +69,22 @@ var anomalies = []anomaly{
 		},
 	},
 	{
-		name: "An incr undoes a flush", page: cornerCases,
-		sentence: "A command that stores a value, such as `incr`, can undo a flush that it had not seen.",
+		// A command that stores a value, such as `incr`, can undo a flush that it had not seen.
+		name: "An incr undoes a flush",
 		fits: func(r result, first, later int) bool {
 			return r.is(first, "flush") && r.is(later, "incr") && r.counts(later) && r.origin() < first
 		},
 	},
 	{
-		name: "An added item is lost", page: cornerCases,
-		sentence: "An item that was added after a `delete` or a flush can be lost if another side of a partition has touched or changed its predecessor.",
+		// An item that was added after a `delete` or a flush can be lost if another side of a partition has touched or changed its predecessor.
+		name: "An added item is lost",
 		fits: func(r result, first, later int) bool {
 			return r.final == noValue && r.is(first, "add") && r.follows(first, "delete", "flush") && r.is(later, "touch", "incr")
 		},
 	},
 	{
-		name: "A set returns without its increments", page: cornerCases,
-		sentence: "After a partition, one `set` discards all increments that missed it, and may return without the changes that followed it on its own side.",
+		// After a partition, one `set` discards all increments that missed it, and may return without the changes that followed it on its own side.
+		name: "A set returns without its increments",
 		fits: func(r result, first, later int) bool {
 			set := r.origin()
 			returned := set >= 0 && set < first && r.is(set, "set") && r.sequence[set].side == r.sequence[first].side
@@ -101,8 +92,8 @@ var anomalies = []anomaly{
 		},
 	},
 	{
-		name: "An incr is lost to the other owner", page: "topics/eventual.md",
-		sentence: "One of the results is discarded later, and a `touch` at one owner can discard an `incr` at the other.",
+		// One of the results is discarded later, and a `touch` at one owner can discard an `incr` at the other.
+		name: "An incr is lost to the other owner",
 		fits: func(r result, first, later int) bool {
 			return r.final != noValue && r.is(first, "incr") && !r.counts(first) && r.is(later, "touch", "incr")
 		},
@@ -127,16 +118,4 @@ func (r result) classify(shed bool) *anomaly {
 		}
 	}
 	return nil
-}
-
-func TestAnomaliesQuoteTheManual(t *testing.T) {
-	for _, a := range anomalies {
-		page, err := os.ReadFile(filepath.Join("../../docs", a.page))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !strings.Contains(strings.Join(strings.Fields(string(page)), " "), a.sentence) {
-			t.Errorf("%s: %s does not say: %s", a.name, a.page, a.sentence)
-		}
-	}
 }

@@ -267,7 +267,7 @@ func (w *world) writeAnomalies(path string, byClass map[*anomaly][]string) {
 	for i, a := range anomalies {
 		lines := slices.Compact(byClass[&anomalies[i]])
 		if len(lines) > 0 {
-			fmt.Fprintf(&text, "\n# %s (%d)\n# docs/%s: %s\n%s\n", a.name, len(lines), a.page, a.sentence, strings.Join(lines, "\n"))
+			fmt.Fprintf(&text, "\n# %s (%d)\n%s\n", a.name, len(lines), strings.Join(lines, "\n"))
 		}
 	}
 	w.must(os.WriteFile(path, []byte(text.String()), 0o644))
