@@ -86,7 +86,7 @@ QUICK_COMMANDS = Test(Certs|Passwd)
 .PHONY: help build operator overlay test compile lint test-ci test-release compile-race compile-race-release compile-sim slow bulk race race-release
 .PHONY: fuzz test-kubernetes lint-kubernetes
 .PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify verify
-.PHONY: bin/sim bin/sim-race replay search screenshots release bench bench-day bench-look-aside bench-recommended scenarios deps deps-servers clean
+.PHONY: bin/sim bin/sim-race replay search screenshots release bench bench-day bench-faults bench-look-aside bench-recommended scenarios deps deps-servers clean
 MAKEFLAGS += --no-print-directory
 
 # deploy/kubernetes is a module of its own. All of its checks and tests have the same flags, so
@@ -222,7 +222,14 @@ bench-look-aside: deps-servers build
 		ATTUNE_TEST_MEMCACHED_PROXY="$(abspath $(MEMCACHED_PROXY))" \
 		go test -vet=off -timeout 0 -run '^$$' -bench 'LookAside/$(RUN)' -benchtime $(or $(ROUNDS),7)x ./lab/bench
 
-# The README's table: three proxies and three controllers, in turns with the memcached in MEMCACHED_PROXY, and with the
+# The README's first table: the same faults on attune, on one memcached, and on the proxy in MEMCACHED_PROXY. It needs root, for a
+# network of its own. RUN selects rows, as cut/attune does.
+bench-faults: build
+	@[ -n "$(MEMCACHED_PROXY)" ] || { echo "usage: make bench-faults MEMCACHED_PROXY=FILE"; exit 1; }
+	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" ATTUNE_TEST_MEMCACHED_PROXY="$(abspath $(MEMCACHED_PROXY))" \
+		go test -vet=off -timeout 0 -exec 'unshare -n' -run '^$$' -bench 'Faults/$(RUN)' -benchtime 1x ./lab/bench
+
+# The README's table of CPU: three proxies and three controllers, in turns with the memcached in MEMCACHED_PROXY, and with the
 # attune in BASELINE, if any. RUN selects rows, as eventual does.
 bench-recommended: build
 	@[ -n "$(MEMCACHED_PROXY)" ] || { echo "usage: make bench-recommended MEMCACHED_PROXY=FILE"; exit 1; }

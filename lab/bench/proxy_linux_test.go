@@ -201,21 +201,28 @@ end
 
 // startProxies runs the memcached at proxy as the proxies, and as their servers.
 func startProxies(b *testing.B, proxy string, cacheMiB int) (s system) {
-	start := func(args ...string) string {
-		m, err := testbed.StartMemcached(proxy, "", args...)
-		must(b, err)
-		b.Cleanup(func() { must(b, m.Kill()) })
-		return m.Addr
-	}
 	for range 3 {
-		s.servers = append(s.servers, start(serverArgs(cacheMiB)...))
+		s.servers = append(s.servers, startLocalMemcached(b, proxy, serverArgs(cacheMiB)...))
 	}
-	for i := range s.servers {
-		routes := filepath.Join(b.TempDir(), "routes.lua")
-		must(b, os.WriteFile(routes, fmt.Appendf(nil, proxyRoutes, strings.Join(s.servers, " "), i+1), 0o644))
-		s.fronts = append(s.fronts, start("-t", "1", "-o", "proxy_config="+routes))
-	}
+	s.fronts = startMemcachedProxies(b, proxy, proxyRoutes, s.servers)
 	return s
+}
+
+// startMemcachedProxies starts a proxy for each server, and returns their addresses. routes is a format like proxyRoutes.
+func startMemcachedProxies(b *testing.B, path, routes string, servers []string) (fronts []string) {
+	for i := range servers {
+		file := filepath.Join(b.TempDir(), "routes.lua")
+		must(b, os.WriteFile(file, fmt.Appendf(nil, routes, strings.Join(servers, " "), i+1), 0o644))
+		fronts = append(fronts, startLocalMemcached(b, path, "-t", "1", "-o", "proxy_config="+file))
+	}
+	return fronts
+}
+
+func startLocalMemcached(b *testing.B, path string, args ...string) (addr string) {
+	m, err := testbed.StartMemcached(path, "", args...)
+	must(b, err)
+	b.Cleanup(func() { must(b, m.Kill()) })
+	return m.Addr
 }
 
 // lookAside is a load that gets zipf keys, and sets those that miss.

@@ -44,10 +44,7 @@ var recommendedRows = []recommendedRow{
 // ATTUNE_TEST_BASELINE names, if any, takes its turns, too.
 func BenchmarkRecommended(b *testing.B) {
 	attuneBinary(b) // skips if there is nothing to compare
-	path := os.Getenv("ATTUNE_TEST_MEMCACHED_PROXY")
-	if path == "" {
-		b.Skip("ATTUNE_TEST_MEMCACHED_PROXY must name a memcached that was built with --enable-proxy")
-	}
+	path := memcachedWithProxy(b)
 	var summary, details strings.Builder
 	for _, row := range recommendedRows {
 		b.Run(row.name, func(b *testing.B) {
@@ -206,11 +203,7 @@ func (r recommendedRow) start(b *testing.B, binary string) *setup {
 
 // steadyFollower returns a follower, and fails the benchmark if the leader has changed by its end.
 func steadyFollower(b *testing.B, cluster *testbed.Cluster) *testbed.Controller {
-	var leader *testbed.Controller
-	await(b, "a leader", func() bool {
-		leader = cluster.Leader()
-		return leader != nil
-	})
+	leader := awaitLeader(b, cluster)
 	b.Cleanup(func() {
 		if cluster.Leader() != leader {
 			b.Error("the leader has changed, so the figures are not those of a follower")
@@ -220,6 +213,14 @@ func steadyFollower(b *testing.B, cluster *testbed.Cluster) *testbed.Controller 
 		return cluster.Nodes[1]
 	}
 	return cluster.Nodes[0]
+}
+
+func awaitLeader(b *testing.B, cluster *testbed.Cluster) (leader *testbed.Controller) {
+	await(b, "a leader", func() bool {
+		leader = cluster.Leader()
+		return leader != nil
+	})
+	return leader
 }
 
 func startAttuneProxy(b *testing.B, binary string, args []string) (listen string, pid int) {

@@ -26,6 +26,15 @@ func attuneBinary(b *testing.B) string {
 	return path
 }
 
+// memcachedWithProxy returns the program to compare with, or skips.
+func memcachedWithProxy(b *testing.B) string {
+	path := os.Getenv("ATTUNE_TEST_MEMCACHED_PROXY")
+	if path == "" {
+		b.Skip("ATTUNE_TEST_MEMCACHED_PROXY must name a memcached that was built with --enable-proxy")
+	}
+	return path
+}
+
 func must(b *testing.B, err error) {
 	b.Helper()
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/lab/testbed"
 	"github.com/attunekv/attune/test/attunetest"
 )
 
@@ -27,13 +28,12 @@ func TestMovedToAnotherAddress(t *testing.T) {
 func moved(t *testing.T, level string, away time.Duration) {
 	const nodes = 3
 	w := newWires(t, nodes)
-	defer w.ip("link", "del", "br0")
 	for i := range nodes { // else it has no address that others could be told
-		w.in(i, "ip", "route", "add", "default", "via", w.addr(253))
+		w.must(w.Run(i, "ip", "route", "add", "default", "via", w.Addr(testbed.Hub)))
 	}
 	c := attunetest.StartCluster(t, attunetest.ClusterOptions{
 		Level: level, Nodes: nodes,
-		Host: func(i int) (string, []string) { return w.addr(i), w.enter(i) },
+		Host: w.Host,
 		Args: []string{"--listen", "0.0.0.0:7000", "--peer", "0.0.0.0:7001", "--gossip", "0.0.0.0:7003", "--admin", "0.0.0.0:7004"},
 	})
 	n := c.Nodes[0]
@@ -52,11 +52,11 @@ func moved(t *testing.T, level string, away time.Duration) {
 	}
 	ask(n, "set before 0 0 1\r\n1\r\n", "STORED\r\n")
 
-	fresh := subnet + "77"
-	w.in(0, "ip", "addr", "del", w.addr(0)+"/24", "dev", "eth0")
+	fresh := w.Addr(76)
+	w.must(w.Run(0, "ip", "addr", "del", w.Addr(0)+"/24", "dev", "eth0"))
 	pause(t, away)
-	w.in(0, "ip", "addr", "add", fresh+"/24", "dev", "eth0")
-	w.in(0, "ip", "route", "add", "default", "via", w.addr(253))
+	w.must(w.Run(0, "ip", "addr", "add", fresh+"/24", "dev", "eth0"))
+	w.must(w.Run(0, "ip", "route", "add", "default", "via", w.Addr(testbed.Hub)))
 	n.Listen, n.Admin = fresh+":7000", fresh+":7004"
 	c.WaitReady(c.Nodes...)
 	ask(n, "set after 0 0 1\r\n2\r\n", "STORED\r\n")

@@ -1,7 +1,6 @@
 package faults
 
 import (
-	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -62,76 +61,30 @@ func ownNetwork(t *testing.T, env ...string) bool {
 	return false
 }
 
-// wires is a bridge with a machine on each port.
+// wires are machines whose errors end the test.
 type wires struct {
-	t       *testing.T
-	holders []int // process ids that keep the namespaces
+	*testbed.Machines
+	t *testing.T
 }
-
-const subnet = "10.99.0."
 
 func newWires(t *testing.T, machines int) *wires {
 	t.Helper()
-	w := &wires{t: t}
-	w.ip("link", "set", "lo", "up")
-	w.ip("link", "add", "br0", "type", "bridge")
-	w.ip("addr", "add", subnet+"254/24", "dev", "br0")
-	w.ip("link", "set", "br0", "up")
-	for i := range machines {
-		cmd := exec.Command("unshare", "-n", "sleep", "infinity")
-		exited, err := testbed.Launch(cmd)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			_ = cmd.Process.Kill() // it never ends by itself
-			<-exited
-		})
-		pid := cmd.Process.Pid
-		w.holders = append(w.holders, pid)
-		own, _ := os.Readlink("/proc/self/ns/net")
-		attunetest.Eventually(t, "the namespace is there", func() bool {
-			ns, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/net", pid))
-			return err == nil && ns != own
-		})
-		port := fmt.Sprintf("port%d", pid) // those of an earlier cluster may linger
-		w.ip("link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", fmt.Sprint(pid))
-		w.ip("link", "set", port, "master", "br0", "up")
-		w.in(i, "ip", "link", "set", "lo", "up")
-		w.in(i, "ip", "addr", "add", w.addr(i)+"/24", "dev", "eth0")
-		w.in(i, "ip", "link", "set", "eth0", "up")
-	}
+	started, err := testbed.StartMachines(machines)
+	w := &wires{started, t}
+	w.must(err)
+	t.Cleanup(func() { w.must(started.Close()) })
 	return w
 }
 
-func (w *wires) addr(i int) string { return subnet + fmt.Sprint(i+1) }
-
-// enter is what runs a program on a machine.
-func (w *wires) enter(i int) []string {
-	return []string{"nsenter", "-t", fmt.Sprint(w.holders[i]), "-n"}
-}
-
-func (w *wires) ip(args ...string) { w.must(exec.Command("ip", args...)) }
-
-func (w *wires) in(i int, args ...string) {
-	line := append(w.enter(i), args...)
-	w.must(exec.Command(line[0], line[1:]...))
-}
-
-func (w *wires) must(cmd *exec.Cmd) {
+func (w *wires) must(err error) {
 	w.t.Helper()
-	if out, err := cmd.CombinedOutput(); err != nil {
-		w.t.Fatalf("%v: %v\n%s", cmd, err, out)
+	if err != nil {
+		w.t.Fatal(err)
 	}
 }
 
-// cut sends the packets from machine i to machine j to an unused hardware address, so they are
-// lost silently.
-func (w *wires) cut(i, j int) {
-	w.in(i, "ip", "neigh", "replace", w.addr(j), "lladdr", "02:00:00:00:00:99", "dev", "eth0", "nud", "permanent")
-}
-
-func (w *wires) heal(i, j int) { w.in(i, "ip", "neigh", "del", w.addr(j), "dev", "eth0") }
+func (w *wires) cut(i, j int)  { w.must(w.Cut(i, j)) }
+func (w *wires) heal(i, j int) { w.must(w.Heal(i, j)) }
 
 // The wires themselves: a cut is one machine's, in one direction, and silent.
 func TestWires(t *testing.T) {
@@ -139,16 +92,16 @@ func TestWires(t *testing.T) {
 	if !ownNetwork(t) {
 		return
 	}
-	const hub = 253 // the bridge's end, by the numbers of addr
+	const hub = testbed.Hub
 	w := newWires(t, 2)
-	l, err := net.Listen("tcp", w.addr(hub)+":0")
+	l, err := net.Listen("tcp", w.Addr(hub)+":0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	reaches := func(i int) bool {
-		line := append(w.enter(i), "timeout", "1", "bash", "-c", "</dev/tcp/"+w.addr(hub)+"/"+port)
+		line := w.Enter(i, "timeout", "1", "bash", "-c", "</dev/tcp/"+w.Addr(hub)+"/"+port)
 		return exec.Command(line[0], line[1:]...).Run() == nil
 	}
 	attunetest.Eventually(t, "both reach the hub", func() bool { return reaches(0) && reaches(1) })
@@ -171,11 +124,10 @@ func TestPartitionedLongerThanGossipRemembers(t *testing.T) {
 	}
 	const level, nodes = linearizable, 3
 	w := newWires(t, nodes)
-	defer w.ip("link", "del", "br0")
 	run(t, scenario{
 		ClusterOptions: attunetest.ClusterOptions{
 			Level: level, Nodes: nodes, Args: patient,
-			Host: func(i int) (string, []string) { return w.addr(i), w.enter(i) },
+			Host: w.Host,
 		},
 		workload: history.Mixed,
 		pause:    20 * time.Millisecond,
@@ -222,11 +174,10 @@ func TestApartLongerThanGossipRemembers(t *testing.T) {
 	}
 	const level, nodes = causal, 3
 	w := newWires(t, nodes)
-	defer w.ip("link", "del", "br0")
 	run(t, scenario{
 		ClusterOptions: attunetest.ClusterOptions{
 			Level: level, Nodes: nodes,
-			Host: func(i int) (string, []string) { return w.addr(i), w.enter(i) },
+			Host: w.Host,
 		},
 		workload: history.Mixed, // on both sides there are owners
 		pause:    20 * time.Millisecond,

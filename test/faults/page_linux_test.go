@@ -18,7 +18,7 @@ func TestPageOfAPartition(t *testing.T) {
 	w := newWires(t, 3)
 	c := attunetest.StartCluster(t, attunetest.ClusterOptions{
 		Level: linearizable,
-		Host:  func(i int) (string, []string) { return w.addr(i), w.enter(i) },
+		Host:  w.Host,
 	})
 	b.open(c.Nodes[0].Admin)
 	b.says("#status", "All 3 controllers are ready.")
