@@ -24,9 +24,14 @@ type Conn struct {
 // Socket lies beneath a lane. TLS reads and writes each record of 16 KiB by itself, so a Socket joins these calls.
 type Socket struct {
 	net.Conn
-	plain     net.Conn
-	ahead     *reader     // nil unless it is beneath the TLS of a lane
-	isReading atomic.Bool // its reader waits for the network, and so has passed on all earlier input
+	plain net.Conn
+	ahead *reader // nil unless it is beneath the TLS of a lane
+
+	// phase counts the beginnings and ends of reads. While it is odd, the reader waits for the network, and so has passed on all
+	// earlier input.
+	phase atomic.Uint64
+	// inputSeen is the last phase in which isBehind has seen input.
+	inputSeen atomic.Uint64
 
 	// TLS may also write while it reads, so mu guards the rest.
 	mu         sync.Mutex
@@ -43,12 +48,25 @@ func NewSocket(plain net.Conn) *Socket {
 
 // Read implements [net.Conn].
 func (s *Socket) Read(b []byte) (int, error) {
-	s.isReading.Store(true)
-	defer s.isReading.Store(false)
+	s.phase.Add(1)
+	defer s.phase.Add(1)
 	if s.ahead != nil {
 		return s.ahead.Read(b)
 	}
 	return s.Conn.Read(b)
+}
+
+// isBehind reports whether s has input that its reader has not passed on. It looks in the order in which input moves.
+func (s *Socket) isBehind(hasInput func(net.Conn) bool) bool {
+	before := s.phase.Load()
+	if hasInput(s.plain) {
+		s.inputSeen.Store(before)
+		return true
+	}
+	phase := s.phase.Load()
+	isReading := phase%2 == 1
+	hasTakenInput := phase == s.inputSeen.Load() // the read has emptied the socket, and has not returned yet
+	return !isReading || hasTakenInput
 }
 
 // Write implements [net.Conn].
