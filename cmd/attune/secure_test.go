@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -49,6 +50,10 @@ func TestCommandsWithEverythingEncrypted(t *testing.T) {
 		"--admin-token-file", file("token"), "--admin-read-token-file", file("read-token"))
 	at, server := []string{"--admin", cluster[0].admin}, []string{"--server", cluster[0].addr}
 	access := []string{"--tls-ca", file("ca.crt"), "--tls-cert", file("alice.crt"), "--tls-key", file("alice.key"), "--admin-token-file", file("token")}
+	attunetest.Eventually(t, "gossip has told n1 that n3 is in its cluster", func() bool {
+		out, _, _ := run(t, "", slices.Concat([]string{"explain", "other"}, server, access)...)
+		return strings.Contains(out, "n3")
+	})
 	for _, c := range []struct {
 		args []string
 		want string
