@@ -94,9 +94,9 @@ func (s *Shards) Whole() (b Backend, closer func() error, err error) {
 // Part returns the backend of a shard, which the caller closes. Shards are numbered from 1. held is the approximate
 // number of shards on the controller; the memory of memtables is divided by it. share returns the fraction of the
 // controller's items that this shard has, because servers can count only the records of all shards together.
-func (s *Shards) Part(shard, held int, share func() float64) (Backend, error) {
+func (s *Shards) Part(mark Mark, shard, held int, share func() float64) (Backend, error) {
 	if s.servers != nil {
-		return &part{s.servers, shard, fmt.Appendf(nil, "%c%d%[1]c", partMark, shard), share}, nil
+		return &part{s.servers, shard, mark.Prefix(shard), share}, nil
 	}
 	ofShard := func(o *options) {
 		if shard != 0 {
@@ -125,13 +125,13 @@ func ShardDir(shard int) string { return fmt.Sprintf("shard-%04d", shard) }
 // Sweep lists the servers once, and calls fn for each record of the shards that wanted selects. Shard 0 stands for
 // the backend of [Shards.Whole]. fn receives a function that deletes the record. hash computes the hash of a key.
 // Sweep stops at the first error of fn.
-func (s *Shards) Sweep(ctx context.Context, hash func([]byte) attune.KeyHash, wanted func(shard int) bool, fn func(shard int, stamp Stamp, remove func() error) error) error {
+func (s *Shards) Sweep(ctx context.Context, mark Mark, hash func([]byte) attune.KeyHash, wanted func(shard int) bool, fn func(shard int, stamp Stamp, remove func() error) error) error {
 	var failed error
 	err := s.servers.Sift(ctx, func(name []byte) bool {
-		shard, _ := cutPart(name)
+		shard, _ := mark.cut(name)
 		return wanted(shard)
 	}, func(name []byte, stamp Stamp, _ int) bool {
-		shard, text := cutPart(name)
+		shard, text := mark.cut(name)
 		failed = fn(shard, stamp, func() error {
 			return s.servers.Delete(ctx, attune.Key{Text: name, Hash: partHash(hash(text), shard)})
 		})
@@ -151,14 +151,27 @@ func (s *Shards) Close() error {
 	return s.servers.Close()
 }
 
-// partMark encloses the number of the shard in a key on a server: ~3~key.
-const partMark = '~'
+// Mark is the byte that encloses the number of the shard in a key on a server, as in ~3~key. A cluster never changes it.
+type Mark byte
 
-// cutPart returns the shard of a key on a server, or 0 if the key has no shard prefix, and the key without that
+const (
+	// PartsOnly is the mark of a cluster in which all keys on servers have the prefix of a shard.
+	PartsOnly Mark = '~'
+	// BesideWhole is the mark of a cluster that has used [Shards.Whole], where a client's key ~3~key has no further prefix.
+	// No text in UTF-8 contains this byte.
+	BesideWhole Mark = 0xfe
+)
+
+// Prefix returns the beginning of the keys of a shard on a server.
+func (m Mark) Prefix(shard int) []byte {
+	return append(strconv.AppendInt([]byte{byte(m)}, int64(shard), 10), byte(m))
+}
+
+// cut returns the shard of a key on a server, or 0 if the key has no shard prefix, and the key without that
 // prefix.
-func cutPart(name []byte) (shard int, text []byte) {
-	rest, marked := bytes.CutPrefix(name, []byte{partMark})
-	number, text, ended := bytes.Cut(rest, []byte{partMark})
+func (m Mark) cut(name []byte) (shard int, text []byte) {
+	rest, marked := bytes.CutPrefix(name, []byte{byte(m)})
+	number, text, ended := bytes.Cut(rest, []byte{byte(m)})
 	if shard, err := strconv.ParseUint(string(number), 10, 16); marked && ended && err == nil && shard > 0 {
 		return int(shard), text
 	}

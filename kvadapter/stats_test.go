@@ -22,7 +22,7 @@ func TestStoresShareTheirCache(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer closeWhole()
-	part, err := shards.Part(1, 1, nil)
+	part, err := shards.Part(PartsOnly, 1, 1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

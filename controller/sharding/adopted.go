@@ -6,6 +6,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // An adopted replica began as the only shard of its cluster: see reshard.go. It differs from other replicas of shard 1 for as long
@@ -22,6 +23,14 @@ func incarnationOf(a placement.Assignment) uint16 {
 
 // replicaID returns the id of the replica of an assignment in its group.
 func replicaID(a placement.Assignment) uint64 { return cluster.ReplicaID(a.ID, incarnationOf(a)) }
+
+// markOf returns the mark of the keys that the shards of m have on cache servers.
+func markOf(m *placement.Map) kvadapter.Mark {
+	if m.IsAdoption() {
+		return kvadapter.BesideWhole
+	}
+	return kvadapter.PartsOnly
+}
 
 // adoptedBy returns the assignment of the adopted replica of a controller, and whether m lists one. m may be nil.
 func adoptedBy(m *placement.Map, controller uint64) (placement.Assignment, bool) {

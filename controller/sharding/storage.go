@@ -41,7 +41,7 @@ func (st *shardStorage) removeSingle(hasValues bool) error {
 
 // openBackend opens the part of b in which the replica of an assignment has its values, and returns the function that closes
 // it. shares is about how many replicas use b.
-func (st *shardStorage) openBackend(b *kvadapter.Shards, number int, s placement.Assignment, shares int) (kvadapter.Backend, func() error, error) {
+func (st *shardStorage) openBackend(b *kvadapter.Shards, mark kvadapter.Mark, number int, s placement.Assignment, shares int) (kvadapter.Backend, func() error, error) {
 	if st.layout.isAdopted(number) {
 		if s.Adopted {
 			return b.Whole()
@@ -50,7 +50,7 @@ func (st *shardStorage) openBackend(b *kvadapter.Shards, number int, s placement
 			return nil, nil, err
 		}
 	}
-	part, err := b.Part(number, shares, func() float64 { return 1 / float64(shares) })
+	part, err := b.Part(mark, number, shares, func() float64 { return 1 / float64(shares) })
 	if err != nil {
 		return nil, nil, err
 	}

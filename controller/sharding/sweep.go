@@ -108,7 +108,7 @@ func (mgr *Manager) sweepOnce(shardMap *placement.Map, backend string) error {
 	if shared && mgr.retiring(shardMap) {
 		return errRetiring
 	}
-	return mgr.storage.Backends[backend].Sweep(mgr.ctx, mgr.meta.Replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
+	return mgr.storage.Backends[backend].Sweep(mgr.ctx, markOf(shardMap), mgr.meta.Replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
 		mgr.sweeper.deleting <- struct{}{}
 		defer func() { <-mgr.sweeper.deleting }()
 		gen := mgr.admission.Gen

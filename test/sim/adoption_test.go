@@ -286,6 +286,19 @@ func TestSimFirstKeyspaceKeepsAFullCache(t *testing.T) {
 	})
 }
 
+// The records of an adopted replica have no prefix, and share the servers with those of the other shards.
+func TestSimKeyOfAnAdoptedReplicaIsNoRecordOfAnotherShard(t *testing.T) {
+	everyLevel(t, outerLevels, shape{controllers: 3, shards: 1, serversEach: 1}, func(w *world) {
+		w.adopt(3)
+		w.migrate("s:", "eviction=none", "memory=10%")
+		sessions := w.fill(w.n(1), "s:", 20, "session")
+		lookalikes := w.fill(w.n(1), "~2~s:", 20, "other")
+		time.Sleep(time.Second) // until the values are on the servers
+		w.must(w.have(sessions, "session"))
+		w.must(w.have(lookalikes, "other"))
+	})
+}
+
 // Also a controller that has never had an adopted replica stores a layout that release 0.10.0 cannot parse. An attempt that fails
 // leaves none such.
 func TestSimAdoptionChangesTheFormatOfTheLayout(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/test/simcache"
@@ -91,6 +92,7 @@ type holder struct {
 	servers []*simcache.Server
 	number  int  // of the shard when the replica was opened; 0 for the only one
 	whole   bool // its keys have no prefix on cache servers
+	mark    kvadapter.Mark
 	shard   *shardLedger
 	level   consistency.Level
 	replica *replica.Replica
@@ -113,7 +115,7 @@ func (h *holder) recordName(key string) string {
 	if h.whole {
 		return key
 	}
-	return fmt.Sprintf("~%d~%s", h.number, key)
+	return string(h.mark.Prefix(h.number)) + key
 }
 
 // writeLog has the running total of the bytes that were written.
@@ -146,6 +148,11 @@ func (l *ledger) open(h *holder) {
 	h.shard = l.shards[h.mapNumber()]
 	sameGeneration := func(other *holder) bool { return other.whole && other.replica.Index.Gen() == h.replica.Index.Gen() }
 	h.whole = h.number == 0 || slices.ContainsFunc(l.holders, sameGeneration)
+	h.mark = kvadapter.PartsOnly
+	wasAdopted := func(other *holder) bool { return other.whole && other.replica.Index.Gen()+1 == h.replica.Index.Gen() }
+	if slices.ContainsFunc(l.holders, wasAdopted) {
+		h.mark = kvadapter.BesideWhole
+	}
 	h.opened = time.Now()
 	l.holders = append(l.holders, h)
 }
@@ -210,7 +217,7 @@ const itemOverhead = 100
 // namesLocked returns the keys under which the replicas of the shard of h may store an item on cache servers.
 func (l *ledger) namesLocked(h *holder, key string) []string {
 	if beganAsOnlyShard := h.mapNumber() == 1 && l.holders[0].whole; beganAsOnlyShard {
-		return []string{key, "~1~" + key}
+		return []string{key, string(kvadapter.BesideWhole.Prefix(1)) + key, string(kvadapter.PartsOnly.Prefix(1)) + key} // the last after a new start
 	}
 	return []string{h.recordName(key)}
 }

@@ -385,6 +385,11 @@ func TestMemcachedConcurrent(t *testing.T) {
 
 func TestPartHoldsToBackend(t *testing.T) {
 	attunetest.Slow(t)
+	t.Run("parts only", func(t *testing.T) { testParts(t, kvadapter.PartsOnly) })
+	t.Run("beside the whole", func(t *testing.T) { testParts(t, kvadapter.BesideWhole) })
+}
+
+func testParts(t *testing.T, mark kvadapter.Mark) {
 	_, addr := startMemcached(t, "-m", "512")
 	shards, err := kvadapter.OpenShards("memcached://" + addr + "?timeout=2m")
 	if err != nil {
@@ -392,7 +397,7 @@ func TestPartHoldsToBackend(t *testing.T) {
 	}
 	defer shards.Close()
 	part := func(shard int) kvadapter.Backend {
-		b, _ := shards.Part(shard, 1, func() float64 { return 1 }) // of servers, it cannot fail
+		b, _ := shards.Part(mark, shard, 1, func() float64 { return 1 }) // of servers, it cannot fail
 		return b
 	}
 	storetest.Run(t, func(*testing.T) kvadapter.Backend { return part(1) }, storetest.Options{MaxValue: 900 << 10})
@@ -407,7 +412,7 @@ func TestPartHoldsToBackend(t *testing.T) {
 		}
 	}
 	hash := func(text []byte) attune.KeyHash { return storetest.Key(string(text)).Hash }
-	if err := shards.Sweep(t.Context(), hash, func(shard int) bool { return shard == 21 }, func(_ int, _ kvadapter.Stamp, remove func() error) error { return remove() }); err != nil {
+	if err := shards.Sweep(t.Context(), mark, hash, func(shard int) bool { return shard == 21 }, func(_ int, _ kvadapter.Stamp, remove func() error) error { return remove() }); err != nil {
 		t.Fatal(err)
 	}
 	for _, key := range keys {
