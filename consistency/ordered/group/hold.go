@@ -19,8 +19,6 @@ const (
 	commitDelay = time.Millisecond
 	// An append is sent once it has this many bytes, or entries.
 	maxHeldBytes, maxHeldEntries = 64 << 10, 64
-	// readsFor is how long a follower counts as serving reads after it has asked for a read index.
-	readsFor = time.Second
 )
 
 // holdsMessages reports whether entries and acknowledgements may be held in this group. The shared rounds of shards and sequential
@@ -30,9 +28,7 @@ func (c *Core) holdsMessages() bool { return !c.cfg.Sharded && !c.cfg.Sequential
 // appendDue returns when an append must be sent.
 func (c *Core) appendDue(m *pb.Message) time.Duration {
 	to, isEmpty := m.GetTo(), len(m.Entries) == 0
-	// The next read of such a follower would wait for the whole sync of the held entries.
-	readsBehindSync := c.cfg.Syncs && c.now < c.resend.follower(to).readsUntil
-	mayLag := c.holdsMessages() && c.mayVouch() && c.conf.voter(to) && !readsBehindSync
+	mayLag := c.holdsMessages() && c.mayVouch() && c.conf.voter(to)
 	switch {
 	case mayLag && (isEmpty || !c.awaits(to)):
 		return c.now + holdDelay
