@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/transport/mux"
-	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/internal/transport/rawio"
 	"github.com/attunekv/attune/proxy/retry"
 )
@@ -59,19 +58,8 @@ func openLink(ctx context.Context, to *controller, as login) (l *link, err error
 		}
 		return l, err
 	}
-	if to.mustIdentify() {
-		l.stream, err = to.openTrunk(ctx, network.Dialer(to.port.proxy.o.Net))
-		if err == nil {
-			l.socket = l.stream
-			l.conn, err = to.logIn(ctx, l.stream, as)
-		}
-		return l, err
-	}
-	l.conn, err = to.dial(ctx, to.port.proxy.access(as), func(socket net.Conn) net.Conn {
-		l.socket = socket
-		resetAtClose(socket)
-		return rawio.Conn(socket)
-	})
+	l.conn, l.socket, err = to.dial(ctx, to.port.proxy.dialForCommands, as)
+	l.stream, _ = l.socket.(*mux.Stream)
 	return l, err
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/protocol"
@@ -71,7 +70,7 @@ func (c *controller) probe(ctx context.Context) {
 			continue
 		}
 		p, began := c.port.proxy, time.Now()
-		roundTrip, err := c.measure(ctx, network.Dialer(p.o.Net), p.access(login{}))
+		roundTrip, err := c.measure(ctx, network.Dialer(p.o.Net), p.o.Access.User != "")
 		if ctx.Err() != nil {
 			return
 		}
@@ -116,36 +115,34 @@ func (c *controller) isPaused(ctx context.Context) bool {
 		conn, err := network.Dialer(o.Net)(ctx, kind, addr)
 		isAccepted = err == nil
 		return conn, err
-	}, client.Access{TLS: o.Access.TLS})
+	}, false)
 	return isAccepted && errors.Is(err, errNoAnswer)
 }
 
-// measure opens a connection, and returns its shortest round trip. After reconnectAfter, it fails with errNoAnswer.
-func (c *controller) measure(ctx context.Context, open network.DialFunc, access client.Access) (time.Duration, error) {
+// measure opens a connection, with the proxy's own login if logsIn is set, and returns its shortest round trip. After reconnectAfter,
+// it fails with errNoAnswer.
+func (c *controller) measure(ctx context.Context, open network.DialFunc, logsIn bool) (time.Duration, error) {
 	end := time.Now().Add(reconnectAfter)
 	ctx, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
-	roundTrip, err := c.timeRoundTrips(ctx, open, access)
+	roundTrip, err := c.timeRoundTrips(ctx, open, logsIn)
 	if err != nil && !time.Now().Before(end) {
 		return 0, fmt.Errorf("%w: %w", errNoAnswer, err)
 	}
 	return roundTrip, err
 }
 
-// openForProbe opens a connection like that of a new link. If access has a user, that must be the proxy's own.
-func (c *controller) openForProbe(ctx context.Context, open network.DialFunc, access client.Access) (net.Conn, error) {
-	if access.User == "" || !c.mustIdentify() {
-		return c.dialWith(ctx, open, access, func(conn net.Conn) net.Conn { return conn })
+// openForProbe opens a connection like that of a new link.
+func (c *controller) openForProbe(ctx context.Context, open network.DialFunc, logsIn bool) (net.Conn, error) {
+	if !logsIn {
+		return c.dialAnonymously(ctx, open, func(socket net.Conn) net.Conn { return socket })
 	}
-	stream, err := c.openTrunk(ctx, open)
-	if err != nil {
-		return nil, err
-	}
-	return c.logIn(ctx, stream, login{})
+	conn, _, err := c.dial(ctx, open, login{})
+	return conn, err
 }
 
-func (c *controller) timeRoundTrips(ctx context.Context, open network.DialFunc, access client.Access) (time.Duration, error) {
-	conn, err := c.openForProbe(ctx, open, access)
+func (c *controller) timeRoundTrips(ctx context.Context, open network.DialFunc, logsIn bool) (time.Duration, error) {
+	conn, err := c.openForProbe(ctx, open, logsIn)
 	if err != nil {
 		return 0, err
 	}

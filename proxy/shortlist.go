@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/network"
 )
@@ -119,7 +118,7 @@ func (pt *port) measureMembers(ctx context.Context) {
 	for sleep.For(ctx, lookupEvery) {
 		for _, e := range pt.shortlist.unmeasured(pt.learnedLimit()) {
 			began, c := time.Now(), &controller{endpoint: e, port: pt}
-			roundTrip, err := c.measure(ctx, network.Dialer(p.o.Net), client.Access{TLS: p.o.Access.TLS})
+			roundTrip, err := c.measure(ctx, network.Dialer(p.o.Net), false)
 			switch {
 			case err != nil:
 				pt.shortlist.update(e, func(n *note) { n.failedAt = time.Now() })
