@@ -314,6 +314,12 @@ func TestDeployNamesWhatIsExported(t *testing.T) {
 		sharded := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards = 2 })
 		all.scrape(t, sharded[0])
 		all.scrapeProxy(t, sharded[0])
+		reportedTo := start(t, withNamespaces(gatewayConfig(t)))
+		dialStream(t, reportedTo.Addrs()[1]).ask(reportOfAFailure, "OK\r\n")
+		attunetest.Eventually(t, "the memory of the application is measured", func() bool {
+			all.scrape(t, reportedTo)
+			return all["attune_application_memory_bytes"] != nil
+		})
 		exprs := readDashboard(t)
 		for _, r := range readRules(t) {
 			exprs[r.Alert] = r.Expr

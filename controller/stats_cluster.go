@@ -14,25 +14,33 @@ func (n *Node) summary() *status.Summary {
 	return n.describer.Status(n.env.Ctx, status.Request{Sections: status.WithSummary}).Summary
 }
 
-// sendClusterStats responds with the result of clusterStats.
-func (n *Node) sendClusterStats(r *protocol.Request, section string, send func([]byte) error) error {
+// sendStats responds with the statistics that produce emits, or with its error.
+func sendStats(r *protocol.Request, send func([]byte) error, produce func(status.Emit) error) error {
 	var reply []byte
 	emit := func(name string, value any) { reply = r.AppendStat(reply, name, fmt.Sprint(value)) }
-	if err := n.clusterStats(section, emit); err != nil {
+	if err := produce(emit); err != nil {
 		return send(r.AppendError(nil, err.Error()))
 	}
 	return send(r.AppendStatEnd(reply))
 }
 
 // clusterStats emits a section of the statistics for which all controllers are asked. That may take a second.
-func (n *Node) clusterStats(section string, emit status.Emit) error {
+// isConfined is [server.Inspection.IsConfined].
+func (n *Node) clusterStats(section string, isConfined bool, emit status.Emit) error {
+	survey := func() *status.Survey {
+		s := n.describer.Survey(n.env.Ctx, health.Needs)
+		if isConfined {
+			s.HideApplications()
+		}
+		return s
+	}
 	switch {
 	case section == "status":
-		return n.describer.Survey(n.env.Ctx, health.Needs).EncodedStats(emit)
+		return survey().EncodedStats(emit)
 	case section == "filled":
 		n.fillStats(emit)
 	case section == "troubles":
-		n.describer.Survey(n.env.Ctx, health.Needs).TroubleStats(emit)
+		survey().TroubleStats(emit)
 	case section == "shards" && n.shards.Sharding() != nil:
 		s := n.describer.Survey(n.env.Ctx, status.WithReport)
 		if s.Shards == nil {

@@ -106,7 +106,7 @@ func (s *textSession) execute(r *protocol.Request) {
 	case protocol.Stats:
 		s.note(describe(r))
 		out = r.AppendStatEnd(r.AppendStat(nil, "pid", "42"))
-	case protocol.Shutdown, protocol.Dump, protocol.RefreshCerts, protocol.Watch, protocol.Readiness, protocol.Trunk, protocol.Borrow, protocol.Members:
+	case protocol.Shutdown, protocol.Dump, protocol.RefreshCerts, protocol.Watch, protocol.Readiness, protocol.Trunk, protocol.Borrow, protocol.Members, protocol.Report:
 		s.note(describe(r))
 		out = r.AppendText(nil, "controller's")
 	default:

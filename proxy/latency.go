@@ -6,12 +6,14 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/attunekv/attune/internal/report/usage"
 )
 
 // latencies is a histogram with the buckets of a controller's. Bucket i counts latencies below 2^i microseconds, and the last
 // one all longer latencies. Unlike a histogram of package prometheus, it counts all commands of a round in one step.
 type latencies struct {
-	buckets [25]atomic.Uint64
+	buckets [usage.Buckets]atomic.Uint64
 	sum     atomic.Uint64 // microseconds
 }
 

@@ -104,6 +104,7 @@ func (s *session) adoptLogin() error {
 		return err
 	}
 	s.parser.LoggedIn()
+	s.joinMeter()
 	s.awaitEarlierDebts()
 	return nil
 }

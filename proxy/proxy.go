@@ -60,6 +60,8 @@ type Options struct {
 	LeaseClock func() time.Duration
 	// Version is the response to the command version while no controller can be reached.
 	Version string
+	// Machine and Release are the host name and the version of the proxy in its reports.
+	Machine, Release string
 	// IsLocal reports whether an IP address, as text, belongs to this machine. If it is nil, the interfaces are asked.
 	IsLocal func(ip string) bool
 	// Former is the state of the program that this one replaces, if any. The proxy takes over the connections of its clients.
@@ -132,6 +134,7 @@ func (p *Proxy) Serve(ctx context.Context) {
 	p.follow(running, &following)
 	for _, pt := range p.ports {
 		following.Go(func() { pt.payAll(running) })
+		following.Go(func() { pt.reportAll(running) })
 		if p.o.Debts != nil {
 			following.Go(func() { pt.storeRosters(running) })
 		}

@@ -20,6 +20,7 @@ const viewSections = status.WithSummary | status.WithHistory
 
 // handleWeb serves the web page, and its data as JSON. /api/node is the status of this controller, and /api/cluster is
 // the status of all controllers that this one can reach. /api/health is only the verdict of the latter.
+// /api/applications is the table of applications and proxies.
 func (a *Server) handleWeb(mux *http.ServeMux) {
 	web.HandleFiles(mux)
 	mux.HandleFunc("GET /api/node", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
@@ -35,6 +36,7 @@ func (a *Server) handleWeb(mux *http.ServeMux) {
 	mux.HandleFunc("GET /api/cluster", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
 		web.Answer(w, r, a.peers.view())
 	}))
+	mux.HandleFunc("GET /api/applications", a.whileOpen(a.serveApplications))
 	mux.HandleFunc("GET /api/health", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
 		web.Answer(w, r, encode(health.Judge(&a.c.Survey(r.Context(), health.Needs).Cluster)))
 	}))

@@ -6,16 +6,20 @@ import (
 	"time"
 )
 
-func TestFailuresOfMadeUpNamesAreBounded(t *testing.T) {
+func TestFailuresOfOneUserAreBoundedAndHideNoOther(t *testing.T) {
 	var f loginFailures
 	now := time.Now()
 	for range lastingFailures {
 		now = now.Add(lastingFailure)
 		for i := range 10 * maxStreaks {
-			f.note(userAt{fmt.Sprint("app/", i), "10.0.0.1"}, now)
+			f.note("app/shop", fmt.Sprint("host", i), now)
 		}
+		f.note("app/blog", "web1", now)
 	}
-	if during, after := len(f.lasting(now)), len(f.lasting(now.Add(2*forgetFailure))); during != maxStreaks || after != 0 {
-		t.Errorf("%d users are reported, and later %d", during, after)
+	if during := f.lasting(now); len(during["app/shop"]) != maxStreaks || len(during["app/blog"]) != 1 {
+		t.Errorf("the failing logins are %v", during)
+	}
+	if after := f.lasting(now.Add(2 * forgetFailure)); len(after)+len(f.byUser) != 0 {
+		t.Errorf("later they are %v, and %d users are remembered", after, len(f.byUser))
 	}
 }

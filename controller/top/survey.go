@@ -54,6 +54,8 @@ type item struct {
 	Memory  int64  `json:"m"`
 	TTL     int64  `json:"t,omitempty"` // seconds; 0 means no expiry
 	Fetched bool   `json:"f,omitempty"` // the item was read from this replica
+
+	namespace string // see namespaceOf; peers do not get it
 }
 
 // standsFor returns how many items a sampled item represents.
@@ -112,7 +114,7 @@ func (v *surveyor) memory() int64 {
 	}
 	bytes := int64(len(s.Items)) * int64(unsafe.Sizeof(item{}))
 	for i := range s.Items {
-		bytes += int64(len(s.Items[i].Stem))
+		bytes += int64(len(s.Items[i].Stem) + len(s.Items[i].namespace))
 	}
 	return bytes
 }
@@ -152,7 +154,7 @@ func (v *surveyor) survey(ctx context.Context) *survey {
 			if len(key) > 0 && largest.Wants(float64(it.Size)) {
 				largest.Add(float64(it.Size), Large{printable(string(key)), it.Size})
 			}
-			sample.Add(priority(it), item{shard, it.Hash[1], string(stem(key)), it.Memory, seconds(it.TTL), it.Fetched})
+			sample.Add(priority(it), item{shard, it.Hash[1], string(stem(key)), it.Memory, seconds(it.TTL), it.Fetched, namespaceOf(key)})
 		})
 		if err != nil {
 			s.Error = printable(err.Error())

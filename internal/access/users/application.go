@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/attunekv/attune/internal/access/namespace"
@@ -22,6 +23,7 @@ const (
 	issueLayout    = "20060102T150405.000Z" // its texts sort as their times do
 	signatureBytes = 16
 	minKeyChars    = 32
+	maxSignedNames = 10_000
 )
 
 // ErrNoKey is returned by [Users.Issue]. The operator must add the line to the files of all controllers.
@@ -125,12 +127,55 @@ func (u *Users) Application(name, password []byte) *User {
 	issued, _, _ := strings.Cut(string(password), "-")
 	for _, key := range l.applications.keys {
 		g := grant{in, key, issued}
-		if hmac.Equal(password, []byte(g.password())) && l.applications.honours(g) {
+		if !hmac.Equal(password, []byte(g.password())) {
+			continue
+		}
+		u.signed.add(in)
+		if l.applications.honours(g) {
 			own := []string{string(in)}
 			return &User{Name: in.User(), Namespace: in, Prefixes: own, FlushScope: own, grant: g}
 		}
 	}
 	return nil
+}
+
+// signedNames are the applications for which a client has shown a genuine signature, valid or revoked. Only these are known to exist.
+type signedNames struct {
+	mu    sync.Mutex
+	names map[namespace.Prefix]bool
+}
+
+func (s *signedNames) add(name namespace.Prefix) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.names == nil {
+		s.names = make(map[namespace.Prefix]bool)
+	}
+	if len(s.names) < maxSignedNames {
+		s.names[name] = true
+	}
+}
+
+func (s *signedNames) has(name namespace.Prefix) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.names[name]
+}
+
+// Existing is like [Users.Known], but returns "" for the name of an application unless [Users.Application] has seen a genuine signature
+// for it. So its result is no name that a client has made up.
+func (u *Users) Existing(name []byte) string {
+	listed := u.Listed(name)
+	if in := namespace.OfUser(string(name)); listed == "" && u.signed.has(in) {
+		return in.User()
+	}
+	return listed
+}
+
+// IssuedAt returns when the password of an application was issued, or the zero time for any other user.
+func (u *User) IssuedAt() time.Time {
+	at, _ := time.Parse(issueLayout, u.grant.issued) // zero if that is empty
+	return at
 }
 
 // Issued is a new login of an application, with lines for the file.

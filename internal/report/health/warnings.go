@@ -25,7 +25,7 @@ func (w Warning) String() string {
 	return strings.Join(append([]string{head}, w.Lines...), "\n    ")
 }
 
-var warningKinds = []status.TroubleKind{status.SettingsOutdated, status.CertificateExpires, status.RecentLoss, status.WrongClock, status.FarLeader, status.LoginsFail}
+var warningKinds = []status.TroubleKind{status.SettingsOutdated, status.CertificateExpires, status.RecentLoss, status.WrongClock, status.FarLeader, status.LoginsFail, status.ApplicationFails}
 
 // maxClockDifference is half of the default max-skew. The alert AttuneWrongClock has the same number.
 const maxClockDifference = 2500 * time.Millisecond

@@ -7,6 +7,7 @@
 //	report.go     the replicas of a controller, for the planner of shards
 //	history.go    samples and events, for the web page
 //	placement.go  where the shards of a cluster are; change.go: what a change of them costs
+//	applications.go  what proxies have reported
 //	numbers.go    numbers with a unit, and numbers that may be unknown
 //	stats.go      prints the statistics; decode.go: reads what another process has sent
 //
@@ -18,7 +19,7 @@ import "time"
 // Sections is a set of the sections of a [Controller]. Peers exchange the numbers.
 type Sections uint
 
-// The sections. WithOffers and WithRooms wait for no lock of the shards, and only WithInventory reads keys.
+// The sections. WithOffers and WithRooms wait for no lock of the shards, and only WithInventory and WithMemory read keys.
 const (
 	WithSummary Sections = 1 << iota
 	WithHistory
@@ -29,12 +30,16 @@ const (
 	WithInventory
 	WithTraits
 	WithSurplus // adds [Member.Surplus] to the summary, for which the controller may ping its peers
+	WithProxies
+	WithMemory // waits for up to a second for a pass over the items
 )
 
 // Request asks a controller for its status.
 type Request struct {
 	Sections Sections `json:"sections"`
 	Copying  Copying  `json:"copying,omitzero"` // for the inventory
+	// Namespaces are the names for WithMemory.
+	Namespaces []string `json:"namespaces,omitzero"`
 }
 
 // Wants reports whether q asks for one of some sections.
@@ -51,6 +56,9 @@ type Controller struct {
 	Report    *Report    `json:"report,omitzero"`    // likewise
 	Inventory *Inventory `json:"inventory,omitzero"` // only after the start
 	Traits    *Traits    `json:"traits,omitzero"`    // likewise
+
+	Proxies []Reported       `json:"proxies,omitzero"`
+	Memory  *NamespaceMemory `json:"memory,omitzero"`
 }
 
 // Traits are the facts about a controller that matter only in comparison with its peers. They are not passed on to
@@ -118,4 +126,5 @@ const (
 	WrongClock         TroubleKind = "wrong_clock"
 	FarLeader          TroubleKind = "far_leader"
 	LoginsFail         TroubleKind = "logins_fail"
+	ApplicationFails   TroubleKind = "application_fails"
 )

@@ -71,7 +71,13 @@ MEMORY-LIMIT is each controller's setting.
 A line with WARNING needs your attention, although the cluster counts as ok. For example, it names a
 leader that is much farther from its peers than these are from each other, or a controller whose
 auth-file has other names or rights. Passwords are not compared. If the logins of a user keep
-failing, as those of a proxy with a revoked password do, the first line says so, too.
+failing, as those of a proxy with a revoked password do, the first line says so, too. It does the
+same while proxies report that commands of their application fail.
+
+The table of applications sums what their proxies have reported for the last 15 seconds. FAILED
+counts the commands that have failed in spite of all attempts. MEMORY is an estimate for the items
+of the application, without their copies. A login that may use only some keys sees neither this
+table nor the warnings about applications. attune show proxies lists the proxies.
 
 At linearizable and sequential, show prints the leader, the term and the position of the log. For
 each member, it prints the role and the replication lag, in log entries. Only the leader knows the
@@ -102,11 +108,7 @@ these figures, the command must reach each controller's address for clients.`,
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt)
 			defer stop()
-			servers, err := connect.FindServers(ctx, cmd.Flags(), servers)
-			if err != nil {
-				return err
-			}
-			login, err := connect.ClientAccess(cmd.Flags(), servers)
+			servers, login, err := findCluster(ctx, cmd, servers)
 			if err != nil {
 				return err
 			}
@@ -120,14 +122,29 @@ these figures, the command must reach each controller's address for clients.`,
 			return err
 		},
 	}
-	cmd.Flags().StringSliceVarP(&servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
-	cmd.Flags().StringVar(&at, "admin", "", "admin address of the controller, instead of --server")
-	connect.AddAccessFlags(cmd.Flags(), new(string), new(admin.TLS)) // see connect.FindServers and connect.ClientAccess
+	addClusterFlags(cmd, &servers, &at)
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON; with --watch one line each time")
 	cmd.Flags().DurationVar(&every, "watch", 0, "repeat at this interval")
 	cmd.Flags().Lookup("watch").NoOptDefVal = "2s"
-	cmd.AddCommand(newShowShardsCommand(), newShowHashingCommand())
+	cmd.AddCommand(newShowShardsCommand(), newShowHashingCommand(), newShowProxiesCommand())
 	return cmd
+}
+
+// addClusterFlags adds the flags of a command that asks a controller at its address for clients.
+func addClusterFlags(cmd *cobra.Command, servers *[]string, adminAddr *string) {
+	cmd.Flags().StringSliceVarP(servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
+	cmd.Flags().StringVar(adminAddr, "admin", "", "admin address of the controller, instead of --server")
+	connect.AddAccessFlags(cmd.Flags(), new(string), new(admin.TLS)) // see connect.FindServers and connect.ClientAccess
+}
+
+// findCluster evaluates the flags of addClusterFlags. given is the value of --server.
+func findCluster(ctx context.Context, cmd *cobra.Command, given []string) (servers []string, login client.Access, err error) {
+	servers, err = connect.FindServers(ctx, cmd.Flags(), given)
+	if err != nil {
+		return nil, client.Access{}, err
+	}
+	login, err = connect.ClientAccess(cmd.Flags(), servers)
+	return servers, login, err
 }
 
 // clusterState is what attune show prints. Its exported fields are those of --json.
@@ -142,6 +159,8 @@ type clusterState struct {
 	Traffic  []traffic         `json:"traffic,omitempty"`  // with --watch
 
 	Namespaces []namespaceRow `json:"namespaces,omitempty"` // of the controller
+
+	Applications []status.Application `json:"applications,omitempty"` // unless the login may use only some keys
 
 	own        *status.Summary
 	loginFlags string // for a command that is advised: see connect.AccessArguments
@@ -192,6 +211,13 @@ func show(ctx context.Context, out io.Writer, servers []string, login client.Acc
 		}
 		s := newClusterState(all, stats)
 		s.loginFlags = loginFlags
+		reported, err := connect.QueryApplications(ctx, c)
+		if err != nil && ctx.Err() == nil { // the state of the cluster is worth having without them
+			s.Warnings = append(s.Warnings, health.Warning{Controllers: []string{all.Own.Name}, Text: "the applications are not listed: " + err.Error()})
+		}
+		if reported != nil {
+			s.Applications = reported.Applications
+		}
 		if s.Degraded.Command != "" {
 			s.Degraded.Command += loginFlags
 		}
@@ -256,9 +282,18 @@ func (s *clusterState) print(out io.Writer, asJSON, again bool) error {
 
 // headline returns the end of the first line. A cluster can be well while an application has no cache.
 func (s *clusterState) headline() string {
-	loginsFail := slices.ContainsFunc(s.Troubles, func(t status.Trouble) bool { return t.Kind == status.LoginsFail })
-	if loginsFail && s.Status == "ok" {
-		return "ok, but logins fail"
+	has := func(kind status.TroubleKind) bool {
+		return slices.ContainsFunc(s.Troubles, func(t status.Trouble) bool { return t.Kind == kind })
+	}
+	var failing []string
+	if has(status.LoginsFail) {
+		failing = append(failing, "logins")
+	}
+	if has(status.ApplicationFails) {
+		failing = append(failing, "commands of applications")
+	}
+	if len(failing) > 0 && s.Status == "ok" {
+		return "ok, but " + strings.Join(failing, " and ") + " fail"
 	}
 	return s.Status
 }
@@ -308,6 +343,7 @@ func (s *clusterState) text(out *strings.Builder) {
 		s.members(out)
 	}
 	s.namespaces(out)
+	s.applications(out)
 	s.tables(out)
 }
 

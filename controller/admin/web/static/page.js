@@ -1,6 +1,7 @@
 // The page of one controller: every two seconds it asks for the cluster, as this controller reaches it,
 // and for the report on keys, and updates what it shows.
 import { get, requireToken } from "./api.js";
+import { refreshApplications } from "./applications.js";
 import { interpret } from "./cluster.js";
 import { drawControllers } from "./controllers.js";
 import { byId, marks, update } from "./dom.js";
@@ -32,7 +33,7 @@ function draw(cluster) {
   drawControllers(cluster, hops);
   drawEvents(events);
   offerControllers(cluster);
-  update("foot", `attune ${own.version}; data of ${new Date(own.now).toISOString()}. For programs: api/cluster, api/node, top, metrics.`);
+  update("foot", `attune ${own.version}; data of ${new Date(own.now).toISOString()}. For programs: api/cluster, api/node, api/applications, top, metrics.`);
   byId("all").hidden = false;
   requireToken(Boolean(cluster.needsToken));
 }
@@ -69,3 +70,4 @@ byId("pause").addEventListener("click", () => {
 // The title of a tab in the background shows the status. The report on keys would only cost.
 await repeat(refreshCluster, () => true);
 repeat(refreshTop, () => !document.hidden && !byId("all").hidden);
+repeat(refreshApplications, () => !document.hidden && !byId("all").hidden);

@@ -1,0 +1,155 @@
+package proxy
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/report/usage"
+	"github.com/attunekv/attune/internal/resource/sleep"
+	"github.com/attunekv/attune/protocol"
+)
+
+// A port tells its current controller how the commands of each login have fared since the last report. Each command is in one report
+// only, so the figures of all controllers add up. See docs/design/admin.md.
+
+// reporter is the state of the reports for one meter.
+type reporter struct {
+	unsent usage.Counts // no controller has confirmed these
+	since  time.Time    // when the time of unsent began; zero before the first report
+
+	link      *link // nil until the next report opens one
+	password  string
+	responses *bufio.Reader
+	isRefused bool // the last report has got an error, which is logged
+}
+
+func (r *reporter) closeLink() {
+	if r.link != nil {
+		r.link.close()
+		r.link = nil
+	}
+}
+
+// restart forgets the unsent counts.
+func (r *reporter) restart(now time.Time) { r.unsent, r.since = usage.Counts{}, now }
+
+// reportAll sends the reports of the port until ctx ends.
+func (pt *port) reportAll(ctx context.Context) {
+	for previous := time.Now(); sleep.For(ctx, usage.Every); {
+		now := time.Now()
+		var sending sync.WaitGroup // a controller may delay the login of one user
+		for _, m := range pt.meters.list() {
+			if m.reporter.since.IsZero() {
+				m.reporter.since = previous
+			}
+			sending.Go(func() { pt.report(ctx, m, now) })
+		}
+		sending.Wait()
+		previous = now
+	}
+	for _, m := range pt.meters.list() {
+		m.reporter.closeLink()
+	}
+}
+
+// report sends the counts of a meter, or keeps them for the next time.
+func (pt *port) report(ctx context.Context, m *meter, now time.Time) {
+	r, to := &m.reporter, pt.current.Load()
+	counts, owed := m.take(), pt.owedBy(m)
+	r.unsent.Add(&counts)
+	if r.unsent == (usage.Counts{}) && owed == 0 && pt.meters.removeIfUnused(m) {
+		r.closeLink()
+		return
+	}
+	as, hasLogin := pt.meters.loginOf(m)
+	switch {
+	case now.Sub(r.since) > usage.MaxInterval:
+		r.restart(now)
+	case to == nil || !to.responds():
+		r.closeLink()
+	case !hasLogin || !to.takesReportsOf(as):
+		r.closeLink()
+		r.restart(now)
+	default:
+		o := &pt.proxy.o
+		err := r.send(ctx, to, as, &usage.Report{
+			Source: usage.Source{Machine: usage.Text(o.Machine), Listen: usage.Text(pt.name())}, Version: usage.Text(o.Release),
+			Interval: now.Sub(r.since).Milliseconds(), Owed: uint64(owed), Counts: r.unsent,
+		})
+		if err == nil {
+			r.restart(now)
+		} else if isRejection(err) {
+			pt.meters.forgetPassword(m, as)
+		}
+	}
+}
+
+// owedBy returns the number of debts in memory that the sessions of a meter have left.
+func (pt *port) owedBy(m *meter) int {
+	owed := pt.debts.countOf(m.user)
+	if ownUser := pt.meters.ownUser; m.user == "" && ownUser != "" {
+		owed += pt.debts.countOf(ownUser)
+	}
+	return owed
+}
+
+// takesReportsOf reports whether c has the command report, and admits a stream with a login, which may be empty.
+func (c *controller) takesReportsOf(as login) bool {
+	n := c.latest()
+	isAnonymous := as.user == "" && c.port.meters.ownUser == ""
+	return n.takesReports && !(isAnonymous && n.logins == protocol.RequiredLogins)
+}
+
+var errNoTrunk = errors.New("the controller has no trunk for new links")
+
+// send returns nil if the controller has confirmed the report. The link stays open, as a login costs the controller more than a report.
+func (r *reporter) send(ctx context.Context, to *controller, as login, report *usage.Report) error {
+	ctx, cancel := context.WithTimeout(ctx, reconnectAfter)
+	defer cancel()
+	if err := r.connect(ctx, to, as); err != nil {
+		return err
+	}
+	l := r.link
+	defer context.AfterFunc(ctx, func() { l.socket.Close() })()
+	_, _ = l.conn.Write(protocol.ReportCommand(report.Encode())) // if it fails, so does the read
+	response, _, err := r.responses.ReadLine()
+	if err != nil {
+		r.closeLink()
+		return err
+	}
+	wasRefused := r.isRefused
+	r.isRefused = string(response) != protocol.ReportTaken
+	if !r.isRefused {
+		return nil
+	}
+	err = unexpected(response)
+	if !wasRefused {
+		to.port.log.Warn("a controller refuses the reports of this proxy", zap.Stringer("controller", to), zap.Error(err))
+	}
+	r.closeLink()
+	return err
+}
+
+// connect makes the link lead to a controller, with the present password of a login.
+func (r *reporter) connect(ctx context.Context, to *controller, as login) error {
+	const longestResponse = 256
+	password := to.port.proxy.access(as).Password
+	if r.link != nil && r.link.to == to && r.password == password && r.link.isFit(false) {
+		return nil
+	}
+	r.closeLink()
+	if to.trunkForLinks() == nil {
+		return errNoTrunk
+	}
+	l, err := openLink(ctx, to, as)
+	if err != nil {
+		return err
+	}
+	r.link, r.password, r.responses = l, password, bufio.NewReaderSize(l.conn, longestResponse)
+	return nil
+}
