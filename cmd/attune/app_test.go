@@ -67,6 +67,17 @@ func TestApplicationIsAddedAndRevoked(t *testing.T) {
 	wantRun(t, "", 0, "note: shop already has items", "app", "add", "shop", "--config", s.config)
 	wantRun(t, "", 2, "want 1 to 32 letters", "app", "add", "a:b", "--config", s.config)
 
+	table := regexp.MustCompile(`\nAPPLICATION .* MEMORY\nblog +1 .* \d+ B\nshop +1 .* \d+ B\n`)
+	attunetest.Eventually(t, "show lists the applications", func() bool {
+		out, _, _ := run(t, "", "show", "--config", s.config)
+		return table.MatchString(out)
+	})
+	wantRun(t, "", 0, `(?m)^\S+ +127.0.0.1 +`+shop+` +shop +v\S+ +\d{4}-\d\d-\d\d `, "show", "proxies", "--config", s.config)
+	wantRun(t, "", 2, "lists no proxies to this client", "show", "proxies", "-s", blog)
+	if out, _, code := run(t, "", "show", "--json", "-s", blog); code != 0 || strings.Contains(out, "shop") {
+		t.Errorf("exit %d; blog is shown %s", code, out)
+	}
+
 	line, _, _ := run(t, "", "app", "revoke", "shop", "--config", s.config)
 	attunetest.WriteFile(t, s.users, []byte(textOf(t, s.users)+line))
 	warning := regexp.MustCompile(`^.*: ok, but logins fail\nWARNING at n1: logins of app/shop from 127.0.0.1 keep failing`)
