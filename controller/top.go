@@ -53,13 +53,13 @@ func (n *Node) layout() top.Layout {
 // keyspacesOf returns the keyspaces of a cluster with several shards. alive is the number of live controllers.
 func keyspacesOf(table *route.Table, memoryLimit int64, alive int) (all []top.Keyspace) {
 	shares := table.Map.Spaces.Table()
-	for _, space := range table.Map.Spaces {
+	for _, space := range table.Map.Spaces.Distinct() {
 		k := top.Keyspace{
 			Prefix: space.Prefix, Shards: space.ShardCount(), Copies: min(table.Map.Wanted(space.First), alive),
 			Limit: memoryLimit * int64(shares.Share(&space.Keyspace)) / 100, Replicas: make(map[int]*replica.Replica),
 		}
 		var used int64
-		for _, number := range space.Numbers() {
+		for _, number := range table.Map.Spaces.NumbersOf(space.Prefix) {
 			if sh := table.Here(number); sh != nil {
 				k.Replicas[number] = sh.Replica
 				used += sh.Replica.Room.Usage()

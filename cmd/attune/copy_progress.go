@@ -10,13 +10,14 @@ import (
 
 // copyProgress is the progress of copying items from one set of shards to another.
 type copyProgress struct {
-	Items   int64 // items in the source shards; 0 if the controller does not report the number
-	Copied  int64 // items copied so far; an item that changes is copied again
-	Skipped int64 // items that stay in the source shards
+	Items   int64  // items in the source shards; 0 if the controller does not report the number
+	Copied  int64  // items copied so far; an item that changes is copied again
+	Skipped int64  // items that stay in the source shards
+	Waits   string // why the copy does not go on now
 }
 
 func progressOf(c *status.KeyspaceChange) copyProgress {
-	return copyProgress{c.Items, c.Copied, c.Skipped}
+	return copyProgress{c.Items, c.Copied, c.Skipped, c.Waits}
 }
 
 // reportEvictions prints how many items a change has cost, if any.
@@ -39,6 +40,8 @@ func (p copyProgress) total() string {
 // done describes how many items have been copied.
 func (p copyProgress) done() string {
 	switch examined := p.Copied + p.Skipped; {
+	case p.Waits != "":
+		return fmt.Sprintf("copied %d of %d items; waiting, as %s", p.Copied, p.Items, p.Waits)
 	case p.Items == 0:
 		return fmt.Sprintf("copied %d items", p.Copied)
 	case examined >= p.Items:
@@ -66,7 +69,7 @@ func (m *progressMeter) line(p copyProgress, now time.Time) string {
 	gained := examined - m.first.Copied - m.first.Skipped
 	left := p.Items - examined
 	complete := left <= 0 && p.Items > 0
-	if gained <= 0 || took <= 0 || complete {
+	if gained <= 0 || took <= 0 || complete || p.Waits != "" {
 		return p.done()
 	}
 	text := fmt.Sprintf("%s, %.0f/s", p.done(), float64(p.Copied-m.first.Copied)/took)

@@ -44,13 +44,15 @@ flush-all, client-hashing, max-staleness, when-behind and fallback. An empty val
 restores the default. docs/topics/keyspaces.md explains each option.
 
 If you add a keyspace, or change its level, backend, client-hashing or number of shards, its items
-are copied to new shards, at repair-rate. With --evict, a full cache first evicts its coldest items
-to make room for the copies. Every two seconds, the command prints how many items are copied, an
-estimate of their total, the rate, and the time left. At the end, commands for these keys wait for a
-moment, and then go to the new shards.
+are copied to new shards, at repair-rate. Every two seconds, the command prints how many items are
+copied, an estimate of their total, the rate, and the time left. At the end, commands for these keys
+wait for a moment, and then go to the new shards. If the items of an existing keyspace do not fit
+twice, they move in 40 pieces, each with such a wait.
 
-All controllers must run. If a controller fails meanwhile, the keyspaces stay as they were. In a
-cluster that has never used shards or keyspaces, the command runs attune shards 1 first.`,
+All controllers must run. If a controller fails meanwhile, the keyspaces stay as they were. But once
+a piece has moved, the change cannot be cancelled: it waits until the controller is back or removed,
+and then goes on by itself. In a cluster that has never used shards or keyspaces, the command runs
+attune shards 1 first.`,
 		Example: "  attune keyspace set sessions: level=linearizable max-ttl=24h",
 		Args:    cobra.MinimumNArgs(1),
 	})), keyspaceAction(withDryRun(&cobra.Command{
@@ -59,7 +61,7 @@ cluster that has never used shards or keyspaces, the command runs attune shards 
 		Args:  cobra.ExactArgs(1),
 	})), keyspaceAction(&cobra.Command{
 		Use:   "cancel",
-		Short: "Cancel the change in progress, and keep the keyspaces as they were",
+		Short: "Cancel the change in progress, unless a piece of it has moved already",
 		Args:  cobra.NoArgs,
 	}))
 	return cmd
@@ -193,7 +195,7 @@ func (d keyspaces) Print(out io.Writer) error {
 			fmt.Fprintf(w, "\nKeyspace %q does not evict, and may take %d%% of its servers. MEMORY bounds its index.\n", k.Prefix, k.Bound)
 		}
 	}
-	if !d.Last.Ended && d.Last.Copied > 0 {
+	if !d.Last.Ended && (d.Last.Copied > 0 || d.Last.Waits != "") {
 		fmt.Fprintf(w, "\nKeyspace %q is being changed: %s.\n", d.Last.Prefix, progressOf(&d.Last).done())
 	}
 	fmt.Fprintf(w, "\nVersion %d. Set this in config.ini, in place of any such lines; it applies if the cluster bootstraps again:\n", d.Version)

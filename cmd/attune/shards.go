@@ -29,15 +29,17 @@ func newShardsCommand() *cobra.Command {
 only some of the keys. Clients keep working. NUMBER applies to the keyspace "", which holds all keys
 that belong to no other keyspace.
 
-All items are copied to the new shards, at repair-rate, so the cluster holds each item twice for a
-while. With --evict, a full cache first evicts its coldest items, which can be more than half of
-them. With eviction = none, the command is refused if the copies do not fit. Every two seconds, it
-prints how many items are copied, the rate, and the time left. At the end, commands wait for a
-moment, and then go to the new shards.
+All items are copied to the new shards, at repair-rate. Every two seconds, the command prints how
+many items are copied, the rate, and the time left. At the end, commands wait for a moment, and then
+go to the new shards. If the items do not fit twice, they move in 40 pieces, each with such a wait.
+With eviction = none, the command is refused instead.
 
 All controllers must run. If a controller fails meanwhile, the keys stay in their shards, and you
-can repeat the command. The first call gives the cluster a map of shards, which makes keyspaces
-possible. With NUMBER 1, it copies nothing. After that call, you cannot go back to release 0.10.0.
+can repeat the command. But once a piece has moved, the change cannot be cancelled: it waits until
+the controller is back or removed, and then goes on by itself.
+
+The first call gives the cluster a map of shards, which makes keyspaces possible. With NUMBER 1, it
+copies nothing. After that call, you cannot go back to release 0.10.0.
 
 Without NUMBER, --replicas changes how many controllers store each shard.
 
@@ -181,7 +183,7 @@ func awaitResharding(ctx context.Context, at *admin.Client, progress io.Writer) 
 		once, cancel := context.WithTimeout(ctx, connect.AdminTimeout)
 		_, err := at.GetJSON(once, "/shards/progress", nil, &st)
 		cancel()
-		copied := copyProgress{Items: st.Items, Copied: st.Copied}
+		copied := copyProgress{Items: st.Items, Copied: st.Copied, Waits: st.Waits}
 		meter.observe(copied, time.Now())
 		reportEvictions(progress, st.Evicted) // it is 0 until the end
 		switch {

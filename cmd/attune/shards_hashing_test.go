@@ -44,7 +44,7 @@ func TestCommandsPrepareAFullCache(t *testing.T) {
 	for _, command := range []string{"keyspace set img: memory=50%", "shards --client-hashing memcached://127.0.0.1:1?hash=ketama"} {
 		p := startServe(t, "--peer", attunetest.FreeAddr(t), "--gossip", attunetest.FreeAddr(t), "--op-timeout", opTimeout,
 			"--consistency", "linearizable", "--data-dir", t.TempDir(), "--memory-limit", "16MiB")
-		run(t, "", "bench", "--server", p.addr, "--keys", "1000", "--value-size", "10000", "--conns", "1", "--ops", "1", "--warmup", "0")
+		run(t, "", "bench", "--server", p.addr, "--keys", "2000", "--value-size", "10000", "--conns", "1", "--ops", "1", "--warmup", "0")
 		if _, errs, code := run(t, "", strings.Fields(command+"x --admin "+p.admin)...); code == 0 || strings.Contains(errs, "shards 1") {
 			t.Errorf("%sx: exit %d: %s", command, code, errs)
 		}

@@ -82,6 +82,9 @@ func (p *planner) formGroups(all group, size int) (groups []group) {
 		}
 		for len(g) < size {
 			next := slices.MaxFunc(left, func(a, b string) int { return cmp.Compare(affinity(a), affinity(b)) }) // the first of equals
+			if len(g) > 0 && affinity(next) == 0 {                                                               // the first one may be of an intact group, so take the one that holds least
+				next = left[len(left)-1]
+			}
 			g, left = append(g, next), slices.DeleteFunc(left, func(name string) bool { return name == next })
 		}
 		groups = append(groups, g)

@@ -238,3 +238,22 @@ func TestNewShardsJoinTheClosedGroups(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// The group of a and b has lost its third controller. The newcomer takes that place, and not a member of the intact group.
+func TestIntactGroupIsNotBrokenUp(t *testing.T) {
+	f, m := fleetOf(0), new(Map)
+	for _, name := range []string{"a", "b", "c", "d", "e", "new"} {
+		f.join(name, "")
+	}
+	for _, holders := range []string{"a b", "a b", "c d e"} {
+		var sh Shard
+		for name := range strings.FieldsSeq(holders) {
+			sh.Assignments = append(sh.Assignments, Assignment{Name: name})
+		}
+		m.Shards = append(m.Shards, sh)
+	}
+	groups := bootstrapPlanner(m, f.cs, 0).formGroups(group{"a", "b", "c", "d", "e", "new"}, 3)
+	if got, want := fmt.Sprint(groups), "[[a b new] [c d e]]"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

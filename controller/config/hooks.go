@@ -29,6 +29,8 @@ type Hooks struct {
 	LogSegment int64
 	// HoldTimeout is how long a cutover may hold commands; 0 is the default.
 	HoldTimeout time.Duration
+	// AlwaysInPieces makes a change in pieces even if its items fit twice.
+	AlwaysInPieces bool
 	// AfterStep is called after each step, counted from 0, that this controller executes as the coordinator of a
 	// resharding or as a participant in a migration. The change waits until AfterStep returns.
 	AfterStep func(change Change, step int)

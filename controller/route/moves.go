@@ -50,7 +50,8 @@ func (all moves) after(was, next *placement.Map, now time.Time) moves {
 	for _, prefix := range slices.Backward(slices.Compact(prefixes)) {
 		at := all.of(prefix)
 		// A keyspace gets new shard numbers whenever its keys are divided in another way.
-		if was.Spaces.Of([]byte(prefix)).First != next.Spaces.Of([]byte(prefix)).First {
+		// Each piece of such a change counts as a move of all keys of the keyspace.
+		if a, b := was.Spaces.Newest(prefix), next.Spaces.Newest(prefix); a.First != b.First || a.Moved != b.Moved {
 			at, result.latest = now, now
 		}
 		result.byPrefix = append(result.byPrefix, move{prefix, at})

@@ -29,6 +29,9 @@ func TestOnlyKeysThatChangeTheirShardsHaveMoved(t *testing.T) {
 		{"a removal", 6, 3, placement.Spaces{space("a:", 3), rest}, [3]int64{0, 2, 4}},
 		{"an option", 7, 3, placement.Spaces{space("a:", 3), rest}, [3]int64{0, 2, 4}},
 		{"a keyspace that has come and gone", 9, 4, placement.Spaces{space("a:", 3), rest}, [3]int64{6, 6, 6}},
+		{"a first piece", 10, 5, placement.Spaces{space("a:", 3), {First: 5, Moved: 1}, rest}, [3]int64{7, 6, 6}},
+		{"two more", 12, 5, placement.Spaces{space("a:", 3), {First: 5, Moved: 3}, rest}, [3]int64{8, 6, 6}},
+		{"the last", 13, 5, placement.Spaces{space("a:", 3), space("", 5)}, [3]int64{9, 6, 6}},
 	} {
 		next := &placement.Map{Version: c.version, Shards: make([]placement.Shard, c.shards), Spaces: c.spaces}
 		all = all.after(was, next, time.Unix(int64(step), 0))

@@ -107,7 +107,7 @@ func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []att
 	for _, sub := range batch.subs {
 		for _, res := range sub.results {
 			if !res.Status.Changed() && res.Status != attune.NotFound {
-				return 0, fmt.Errorf("shard %d: %w", sub.number, cmp.Or(res.Err, errDoesNotFit))
+				return 0, fmt.Errorf("shard %d: %w", sub.number, cmp.Or(res.Err, ErrDoesNotFit))
 			}
 			version = max(version, res.Item.Version)
 		}
@@ -115,4 +115,5 @@ func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []att
 	return version, nil
 }
 
-var errDoesNotFit = errors.New("an item exceeds max-item-size, the memory of its shard, or what the backend takes")
+// ErrDoesNotFit means that a shard has refused a write of [Router.ExecuteAll] for its size. All other writes of the call have ended.
+var ErrDoesNotFit = errors.New("an item exceeds max-item-size, the memory of its shard, or what the backend takes")

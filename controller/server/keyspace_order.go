@@ -26,7 +26,7 @@ func (c *concurrentOps) add(op *attune.Op, space *placement.Space) bool {
 	if c.space == nil {
 		c.space = space
 	}
-	c.mixed = c.mixed || space != c.space
+	c.mixed = c.mixed || (space != c.space && space.Prefix != c.space.Prefix) // see placement.Spaces
 	c.writes = c.writes || !shard.OnlyReads(op)
 	return !c.mixed || !c.writes
 }

@@ -26,7 +26,7 @@ func replicaID(a placement.Assignment) uint64 { return cluster.ReplicaID(a.ID, i
 
 // markOf returns the mark of the keys that the shards of m have on cache servers.
 func markOf(m *placement.Map) kvadapter.Mark {
-	if m.IsAdoption() {
+	if m.Adoption {
 		return kvadapter.BesideWhole
 	}
 	return kvadapter.PartsOnly
@@ -63,7 +63,7 @@ func (mgr *Manager) adopt(only *shard.Shard, port *cluster.Port, first *placemen
 // adoptedHasLeftLocked reports whether no replica needs the records without a prefix on the servers of this controller. shared
 // means that peers use these servers, too.
 func (mgr *Manager) adoptedHasLeftLocked(newest *placement.Map, shared bool) bool {
-	if rep := mgr.replicas[shard.AdoptedNumber]; !newest.IsAdoption() || (rep != nil && rep.assignment.Adopted) {
+	if rep := mgr.replicas[shard.AdoptedNumber]; !newest.Adoption || (rep != nil && rep.assignment.Adopted) {
 		return false
 	}
 	usesServers := func(a placement.Assignment) bool { return a.Adopted && (shared || a.ID == mgr.id) }

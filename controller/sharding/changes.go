@@ -21,15 +21,15 @@ type changeTracker struct {
 type changeSet struct {
 	keys    *keyTexts
 	hashes  map[attune.KeyHash]bool // of the keys whose events had no text
-	flushed map[string]bool         // the flushed prefixes
-	lost    bool                    // events were dropped, so the changes are incomplete
+	flushed prefixes
+	lost    bool // events were dropped, so the changes are incomplete
 
 	bytes int64         // the memory of keys and hashes
 	total *atomic.Int64 // includes bytes, until release
 }
 
 func noChanges(r *replica.Replica, total *atomic.Int64) changeSet {
-	return changeSet{keys: &keyTexts{hash: r.Hash}, hashes: make(map[attune.KeyHash]bool), flushed: make(map[string]bool), total: total}
+	return changeSet{keys: &keyTexts{hash: r.Hash}, hashes: make(map[attune.KeyHash]bool), flushed: make(prefixes), total: total}
 }
 
 func (c *changeSet) add(text []byte) { c.count(c.keys.add(text)) }
@@ -49,10 +49,13 @@ func (c *changeSet) count(bytes int64) {
 // release is called when c is not needed any more.
 func (c *changeSet) release() { c.count(-c.bytes) }
 
-// flushes reports whether key has one of the flushed prefixes.
-func (c *changeSet) flushes(key string) bool {
+// prefixes is a set of prefixes of keys.
+type prefixes map[string]bool
+
+// cover reports whether key has one of the prefixes.
+func (all prefixes) cover(key string) bool {
 	for n := range len(key) + 1 {
-		if c.flushed[key[:n]] {
+		if all[key[:n]] {
 			return true
 		}
 	}

@@ -49,8 +49,8 @@ func (mgr *Manager) saveTerms(was *placement.Map) {
 		err := mgr.storage.layout.update(func(saved *savedLayout) {
 			m := mgr.table().Map
 			saved.Terms = termsOf(m)
-			if m.IsAdoption() {
-				saved.format = adoptionFormat
+			if !m.HasFirstFormat() {
+				saved.format = secondFormat
 			}
 		})
 		if err != nil {

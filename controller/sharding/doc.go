@@ -58,5 +58,6 @@
 //	forecast.go     what the change would evict; estimate.go: the same for a dry run
 //	migration.go    the steps of a change of a keyspace; migration_protect.go: the items that it must not evict
 //	copy_memory.go  makes room for the copies, for migration_memory.go
+//	pieces.go       a change that is a series of migrations; pieces_memory.go: how its shards share their room
 //	copier.go       copies the items; keytexts.go: their keys; changes.go: the keys that change meanwhile
 package sharding

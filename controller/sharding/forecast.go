@@ -61,6 +61,7 @@ type forecast struct {
 	stocks      map[string]status.Stock     // of the keyspaces before the change, by prefix
 	copies      status.Stock
 	partial     bool // some of this is a guess
+	inPieces    bool // only one piece of the keys exists twice at a time
 }
 
 // demand is what a keyspace needs of one resource of one controller, in bytes. It is a [room.Member].
@@ -69,6 +70,7 @@ type demand struct {
 	controller string
 	kind       room.Kind
 	lasting    bool // the keyspace evicts nothing
+	inPieces   bool // the source shrinks while the copies grow
 
 	items  float64 // those that it has now and keeps
 	copies float64
@@ -79,7 +81,13 @@ type demand struct {
 	free   float64 // what all demands leave of that; it may be negative
 }
 
-func (d *demand) bytes() float64 { return d.items + d.copies + d.source }
+// bytes returns the most that the keyspace takes at any time.
+func (d *demand) bytes() float64 {
+	if d.inPieces {
+		return peakOfPieces(d.source, d.copies)
+	}
+	return d.items + d.copies + d.source
+}
 
 // roomForCopy returns the bytes that the source and its copies can have together.
 func (d *demand) roomForCopy() float64 {
@@ -134,12 +142,19 @@ func (f *forecast) divide(controller string, of resource, size int64) (all []*de
 			continue
 		}
 		d.size = float64(size)
-		free -= d.bytes()
 		k, share := room.Keyspace{Lasting: d.lasting}, config.DiskShare(table, &space.Keyspace)
 		if of.kind == room.Memory {
 			share = float64(table.Share(&space.Keyspace)) / 100
-			k.Overhead = share - float64(room.PoolCapacity(int64(share*d.size), held))/d.size
 		}
+		switch memory := int64(share * d.size); {
+		case of.kind != room.Memory:
+		case d.inPieces: // the pieces fill the shards evenly, so these need no reserve
+			d.source += float64(room.MembersCost(memory, f.before.HeldOf(f.from, controller)))
+			d.copies += float64(room.MembersCost(memory, held))
+		default:
+			k.Overhead = share - float64(room.PoolCapacity(memory, held))/d.size
+		}
+		free -= d.bytes()
 		if space == f.to && f.adds() { // as in expectCopies
 			k.Expected = min(copiesAhead*f.local(f.stocks[f.from.Prefix], f.before, f.from, controller, of)/d.size, share)
 		}
@@ -162,6 +177,10 @@ func (f *forecast) demandOf(space *placement.Space, controller string, of resour
 		return d
 	}
 	d.copies = f.local(f.copies, f.after, space, controller, of)
+	if f.inPieces && of.kind != room.Disk {
+		d.source, d.inPieces = f.local(f.stocks[f.from.Prefix], f.before, f.from, controller, of), true
+		return d
+	}
 	if f.replaces() && of.kind == room.Memory {
 		d.slack = float64(index.Slack) * float64(f.after.HeldOf(space, controller))
 	}
@@ -199,12 +218,23 @@ func (f *forecast) kept() map[string]float64 {
 	return kept
 }
 
+// needsPieces reports whether a keyspace gets new shards, and would evict if all its items were copied at once.
+func (f *forecast) needsPieces() bool {
+	if !f.replaces() || !sourceEvicts(f.conf, f.from, f.to) {
+		return false
+	}
+	evicts := func(d *demand) bool { return d.space == f.to && d.source > 0 && d.keptBesideCopies() < 1 }
+	return f.conf.Hooks.AlwaysInPieces || slices.ContainsFunc(f.demands(), evicts)
+}
+
 // keptIn returns the fraction of the items that one demand leaves. It exceeds 1 if there is room to spare.
 func (f *forecast) keptIn(d *demand) float64 {
 	replaced := d.space == f.to && f.replaces()
 	switch {
 	case d.bytes() == 0, replaced && !sourceEvicts(f.conf, f.from, f.to), !replaced && d.lasting:
 		return 1
+	case replaced && f.inPieces: // a source that is a little above its limit has no need to evict for that
+		return max(d.limit, min(d.source, d.limit*(1+1.0/roomTolerance))) / d.bytes()
 	case replaced:
 		return d.keptBesideCopies()
 	case d.kind == room.Servers: // a keyspace that is removed keeps its room there until the end
@@ -218,7 +248,11 @@ func (f *forecast) keptIn(d *demand) float64 {
 func (f *forecast) evictions() (items, evicted float64) {
 	unchanged := *f
 	unchanged.change = change{before: f.before, after: f.before}
+	unchanged.inPieces = false
 	kept, keptAnyway := f.kept(), unchanged.kept()
+	if f.inPieces { // keptIn has allowed for that
+		keptAnyway[f.prefix] = 1
+	}
 	for _, space := range f.before.Spaces {
 		n, successor := f.stocks[space.Prefix].Items, f.after.Spaces.Of([]byte(space.Prefix))
 		items += n

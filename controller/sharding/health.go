@@ -106,8 +106,8 @@ func (mgr *Manager) withKeyspaces(shardMap *placement.Map, err error) error {
 	members := mgr.membersByID()
 	fails := func(number int) bool { return mgr.reachShard(shardMap, number, members) != nil }
 	var names []string
-	for _, space := range shardMap.Spaces {
-		if slices.ContainsFunc(space.Numbers(), fails) {
+	for _, space := range shardMap.Spaces.Distinct() {
+		if slices.ContainsFunc(shardMap.Spaces.NumbersOf(space.Prefix), fails) {
 			names = append(names, strconv.Quote(space.Prefix))
 		}
 	}

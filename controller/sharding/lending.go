@@ -24,7 +24,20 @@ type resource struct {
 
 // divide brings the pools up to date with the map, the settings and the offers. mgr.mu is held.
 func (mgr *Manager) divide(m *placement.Map) {
-	users, memory := make(map[resource][]room.Keyspace), resource{kind: room.Memory}
+	users := make(map[resource][]room.Keyspace)
+	from, _ := m.Changing()
+	sourceAt := make(map[resource]int) // the index in users of the source of a change, whose shards have lower numbers than the target
+	add := func(of resource, space *placement.Space) {
+		k := mgr.userOf(of, m, space)
+		if i, hasSource := sourceAt[of]; hasSource && dividesWithSource(of, m, space) {
+			users[of][i] = joinPieces(of, m, users[of][i], k)
+			return
+		}
+		if space == from {
+			sourceAt[of] = len(users[of])
+		}
+		users[of] = append(users[of], k)
+	}
 	for number := 1; number <= len(m.Shards); number++ {
 		space := m.Space(number)
 		if space == nil || space.First != number {
@@ -37,10 +50,9 @@ func (mgr *Manager) divide(m *placement.Map) {
 		if len(held) == 0 {
 			continue
 		}
-		users[memory] = append(users[memory], mgr.userOf(memory, m, space))
+		add(resource{kind: room.Memory}, space)
 		if kind, bounded := held[0].Room.BackendKind(); bounded {
-			backend := resource{kind, space.Backend}
-			users[backend] = append(users[backend], mgr.userOf(backend, m, space))
+			add(resource{kind, space.Backend}, space)
 		}
 	}
 	maps.DeleteFunc(mgr.pools, func(of resource, _ *room.Pool) bool { return users[of] == nil }) // it would keep closed replicas
@@ -93,7 +105,11 @@ func (mgr *Manager) userOf(of resource, m *placement.Map, space *placement.Space
 	case len(m.Spaces) == 1 && m.Migration == nil: // the other holders of these shards may have no more room than that
 		k.Most = share
 	}
-	k.Expected, k.Copy = mgr.expectCopies(of, space, share)
+	if m.Pieces == nil {
+		k.Expected, k.Copy = mgr.expectCopies(of, space, share)
+	} else if from, to := m.Changing(); space.First == to.First {
+		k.Copy = of.kind == room.Disk && from.Backend == to.Backend // see dividesWithSource
+	}
 	return k
 }
 
@@ -121,7 +137,7 @@ func (mgr *Manager) expectCopies(of resource, space *placement.Space, share floa
 
 // makesRoom reports whether m has a migration whose target takes room from other keyspaces.
 func makesRoom(m *placement.Map) bool {
-	return m.Migration != nil && m.Migration.Step >= roomStep(m.Migration)
+	return m.Migration != nil && m.Migration.Step >= roomStep(m)
 }
 
 // nextSpaces returns the keyspaces by which memory is divided. While a migration makes room, the keyspace "" gives up
@@ -141,7 +157,7 @@ func memoryOf(c *config.Config, m *placement.Map, space *placement.Space) int64 
 // memoryShare is memoryOf, without what a keyspace that is being removed still takes of it. mgr.mu is held.
 func (mgr *Manager) memoryShare(m *placement.Map, space *placement.Space) int64 {
 	share := memoryOf(mgr.conf, m, space)
-	if space.Prefix == "" && len(nextSpaces(m)) < len(m.Spaces) {
+	if space.Prefix == "" && m.Pieces == nil && len(nextSpaces(m)) < len(m.Spaces) {
 		removed := m.Spaces.Of([]byte(m.Migration.Prefix))
 		_, set := mgr.openOf(removed)
 		share -= min(set.memory(), memoryOf(mgr.conf, m, removed))

@@ -19,9 +19,9 @@ func gainsProtection(conf *config.Config, from, to *placement.Space) bool {
 	return conf.EvictionOf(&from.Keyspace) != policy.None && conf.EvictionOf(&to.Keyspace) == policy.None
 }
 
-// roomStep returns the step in which a migration makes room for the copies.
-func roomStep(mig *placement.Migration) int {
-	if mig.Protects {
+// roomStep returns the step in which the migration of m makes room for the copies.
+func roomStep(m *placement.Map) int {
+	if m.Migration.Protects || m.Pieces != nil { // a piece first deletes its predecessor from the source
 		return migrateSyncEmpty
 	}
 	return migrateOpen

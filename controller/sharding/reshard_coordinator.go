@@ -76,7 +76,7 @@ func (c *progress) divide(mgr *Manager, shards int) error {
 	id, err := pl.changeKeyspace(mgr.ctx, "", dividing(mgr.env.InUse(), shards))
 	for err == nil && sleep.For(mgr.ctx, reconcileEvery) {
 		m := mgr.table().Map
-		last := describeKeyspaces(m, pl.reports(mgr.ctx, peers.LiveMembers(mgr.c))).Last
+		last := pl.describeKeyspaces(m, pl.reports(mgr.ctx, peers.LiveMembers(mgr.c))).Last
 		if last.ID == id {
 			c.migration.Store(&last)
 		}
@@ -173,7 +173,7 @@ func (r *resharder) status() *status.Resharding {
 		return nil
 	}
 	change := p.migration.Load()
-	st := &status.Resharding{Items: cmp.Or(change.Items, p.items), Copied: change.Copied}
+	st := &status.Resharding{Items: cmp.Or(change.Items, p.items), Copied: change.Copied, Waits: change.Waits}
 	select {
 	case <-p.ended:
 		st.Ended, st.Evicted = true, p.migration.Load().Evicted

@@ -18,6 +18,8 @@ const (
 	lastingAhead = 1.125
 	// A shard that exceeds its limit by the factor tolerance fails to evict.
 	tolerance = 1 + 1.0/32
+	// Favored shards may together exceed their shares by favoredMargin of their keyspace, and take up to mostYielded of the others' shares.
+	favoredMargin, mostYielded = 1.0 / 16, 3.0 / 4
 	// least is the lowest limit, as 0 means none.
 	least = 1e-9
 )
@@ -183,7 +185,12 @@ func (r Resource) divideKeyspace(c *claim, free float64) {
 		}
 	}
 	forItem := min(2*k.MaxItem, room) // space for the largest item alongside others
-	if !k.Lasting {
+	switch {
+	case k.Lasting:
+	case slices.ContainsFunc(k.Shards, func(s Shard) bool { return s.Favored }):
+		lendToFavored(c, room, forItem)
+		apportion(c.shards, c.part)
+	default:
 		lend(c.shards, room, reserves[r.Kind]*room)
 		if c.shards[0].limit < forItem {
 			shrinkFullest(c.shards, forItem, room*(1-reserves[r.Kind]))
@@ -209,6 +216,35 @@ func (r Resource) divideKeyspace(c *claim, free float64) {
 			g.Limit, g.Frozen = min(g.Limit, lesser(s.used, s.last.Limit)), true
 		}
 		k.Shards[i].Grant(g)
+	}
+}
+
+// lendToFavored is lend for the shards of a keyspace of which some are favored. The limits of these include their margin, and are at
+// least forItem. The other shards yield only as much of their shares as is taken, so no room is reserved.
+func lendToFavored(c *claim, room, forItem float64) {
+	var favored, others []*claim
+	for i, s := range c.shards {
+		if c.keyspace.Shards[i].Favored {
+			favored = append(favored, s)
+		} else {
+			others = append(others, s)
+		}
+	}
+	yielding, _, _ := totals(others)
+	margin := min(favoredMargin*room, mostYielded*yielding) / float64(len(favored))
+	ceilings, taken := make([]float64, len(favored)), 0.0
+	for i, s := range favored {
+		ceilings[i] = max(s.share+margin, forItem)
+		extra := max(min(s.used, ceilings[i])-s.share, 0)
+		s.share += extra
+		taken += extra
+	}
+	for _, s := range others {
+		s.share *= 1 - min(taken/yielding, mostYielded)
+	}
+	lend(c.shards, room, 0)
+	for i, s := range favored {
+		s.limit = max(s.limit, ceilings[i])
 	}
 }
 

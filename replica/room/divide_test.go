@@ -37,6 +37,19 @@ func members(keyspaces ...Keyspace) (all []*member) {
 	return all
 }
 
+// A favored shard may grow by its margin at once. The other shard yields only what is taken.
+func TestFavoredShard(t *testing.T) {
+	for _, c := range []struct{ used, limitOfOther float64 }{{10, 90}, {13, 87}, {30, 83.75}} {
+		k := space(100, 90, c.used)
+		k.Shards[0].Share, k.Shards[1].Share, k.Shards[1].Favored = 0.9, 0.1, true
+		new(Pool).Set(Resource{Kind: Servers, Size: 1}, []Keyspace{k})
+		all := members(k)
+		if other, favored := 100*all[0].got.Limit, 100*all[1].got.Limit; math.Abs(other-c.limitOfOther) > 0.01 || math.Abs(favored-16.25) > 0.01 {
+			t.Errorf("%+v: the limits are %v and %v", c, other, favored)
+		}
+	}
+}
+
 func TestLimits(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind   Kind

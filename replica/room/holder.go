@@ -21,6 +21,9 @@ func PoolCapacity(limit int64, members int) int64 {
 	return limit
 }
 
+// MembersCost returns the bytes that some shards take of the memory of their keyspace besides their Usage, at least.
+func MembersCost(limit int64, members int) int64 { return limit - usable(limit, members, 0) }
+
 // usable returns what the memberCost of the members and some unused bytes leave of a limit: at least three quarters.
 func usable(limit int64, members int, unused int64) int64 {
 	free := max(limit/unusedPart, freeMembers*memberCost)

@@ -54,6 +54,7 @@ type Shard struct {
 	Member
 	Share   float64
 	Filling bool // it receives its items from a peer, so its size is less than its need
+	Favored bool // it may exceed its share by a margin, for which the shards of its keyspace that are not favored evict
 }
 
 // Member is a replica as the user of one resource. A pool calls its methods with its own lock held.

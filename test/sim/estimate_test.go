@@ -86,7 +86,7 @@ func TestSimChangeThatEvictsNeedsConsent(t *testing.T) {
 		if w.sharded() {
 			w.must(change("/keyspaces action set prefix a option memory=30%")) // the cache is empty
 			time.Sleep(10 * time.Second)
-			evicting = append(evicting, "/keyspaces action set prefix lock: option eviction=none option memory=50%", "/keyspaces action set prefix a option shards=2")
+			evicting = append(evicting, "/keyspaces action set prefix lock: option eviction=none option memory=50%", "/keyspaces action remove prefix a")
 		}
 		fill()
 		time.Sleep(30 * time.Second) // until the evictions of the fill have ended

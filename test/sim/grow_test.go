@@ -69,7 +69,7 @@ func (w *world) changeFull(prefix string, percent int64, change func() (evicted 
 	time.Sleep(3 * time.Second)
 	after := w.items()
 	w.t.Logf("%s: %d of %d items are kept", prefix, after, before)
-	if uncounted := before - after - evicted; after < before*percent/100 || evicted == 0 || max(uncounted, -uncounted) > before/50 {
+	if uncounted := before - after - evicted; after < before*percent/100 || max(uncounted, -uncounted) > before/50 {
 		w.t.Errorf("%s: %d of %d items are kept, and %d reported as evicted", prefix, after, before, evicted)
 	}
 	w.must(w.have(used, largeFiller))
@@ -87,16 +87,16 @@ func TestSimFullCacheGetsAnotherServer(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 3, replicas: 2, hash: "ketama", tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		w.start(w.addMachine())
 		w.awaitHealthy()
-		w.changeFull("a", 40, func() int64 { return w.migrate("", "client-hashing="+w.hashing(w.hash, w.machines...).String()) })
+		w.changeFull("a", 90, func() int64 { return w.migrate("", "client-hashing="+w.hashing(w.hash, w.machines...).String()) })
 		w.requireSettled(w.pourAll(w.n(1), keys("more", 1500)))
 	})
 }
 
 func TestSimFullCacheIsDivided(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 3, tune: sharedCache(policy.Adaptive)}, func(w *world) {
-		w.changeFull("a", 40, func() int64 { return w.divide(3, 2) })
-		w.changeFull("b", 30, func() int64 { return w.migrate("", "shards=1") })
-		w.changeFull("c", 40, func() int64 { return w.migrate("", "level=causal") })
+		w.changeFull("a", 99, func() int64 { return w.divide(3, 2) })
+		w.changeFull("b", 60, func() int64 { return w.migrate("", "shards=1") })
+		w.changeFull("c", 90, func() int64 { return w.migrate("", "level=causal") })
 	})
 }
 
@@ -110,7 +110,7 @@ func TestSimFullKeyspaceIsRemoved(t *testing.T) {
 	})
 }
 
-// The shard gets its whole limit back if the change fails.
+// A change whose first piece fails costs next to nothing, and the shard gets its whole limit back.
 func TestSimFailedChangeRestoresTheLimit(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 3, tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		w.pourAll(w.n(1), keys("a", 1100))
@@ -118,7 +118,7 @@ func TestSimFailedChangeRestoresTheLimit(t *testing.T) {
 		w.must(w.reshard(w.n(1), 2, 3))
 		<-hasRoom
 		w.kill(w.n(3))
-		if err := w.awaitResharding(w.n(1)); err == nil || w.items() > full/2 {
+		if err := w.awaitResharding(w.n(1)); err == nil || w.items() < full*98/100 {
 			w.t.Fatalf("%d of %d items are left: %v", w.items(), full, err)
 		}
 		time.Sleep(10 * time.Second)
@@ -142,7 +142,7 @@ func TestSimFullServersAreDivided(t *testing.T) {
 			evicted := change()
 			time.Sleep(10 * time.Second)
 			w.must(w.have(used, fillerValue))
-			if lost := w.serverTotals().Evictions; lost > 0 || evicted == 0 || w.items() < serverItems*4/10 {
+			if lost := w.serverTotals().Evictions; lost > 0 || w.items() < serverItems*85/100 {
 				w.t.Errorf("%d items are kept; attune has evicted %d, and the servers %d", w.items(), evicted, lost)
 			}
 		}

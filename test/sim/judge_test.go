@@ -294,6 +294,17 @@ const offeredWithin = 300 * time.Millisecond
 func (j *judge) nearlyFull(h *holder) bool {
 	held, most := make(map[*process]int), 1
 	replicas := append(j.running(func(*holder) bool { return true }), j.closedWithin(offeredWithin)...)
+	if j.journal.last(piecesMessage).After(j.journal.last(migratedMessage)) { // the shares are not equal then, so the controller must be full
+		var together int64
+		for _, other := range replicas {
+			if other.process == h.process {
+				together += other.bytes()
+			}
+		}
+		if together > int64(j.plan.capacity)*3/4 {
+			return true
+		}
+	}
 	merged := j.mergedInto(h, replicas)
 	for _, other := range replicas {
 		held[other.process] += max(merged[other.mapNumber()], 1)

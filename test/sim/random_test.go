@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/policy"
@@ -41,7 +42,9 @@ var milestones = []struct {
 	{"a shard has moved to this controller", quickSeeds},
 	{adoptedMessage, 200},
 	{"resharding failed", 200},
-	{"the keys of a keyspace have migrated", 200},
+	{migratedMessage, 200},
+	{piecesMessage, 200},
+	{failedPieceMessage, 200},
 	{"a keyspace could not be changed", 200},
 	{"continuing with this one", 200},
 	{"it begins anew", 1000},
@@ -386,6 +389,9 @@ func (s *story) operate() (aim *machine) {
 	if s.rehashes && s.rand.IntN(2) == 0 {
 		return s.rehash(at, before)
 	}
+	if s.plan.inPieces && choice < 3 {
+		return s.divideInPieces(at, before)
+	}
 	switch choice {
 	case 0:
 		option := fmt.Sprint("shards=", 1+s.rand.IntN(3))
@@ -405,6 +411,21 @@ func (s *story) operate() (aim *machine) {
 		}
 	}
 	return nil
+}
+
+// divideInPieces gives the keyspace "" other shards. It returns a controller when that has taken a random step of an early piece; nil if none does.
+func (s *story) divideInPieces(at *machine, before status.Placement) *machine {
+	shards := before.Keyspaces.All[len(before.Keyspaces.All)-1].Shards%3 + 1
+	s.judge.expectMigration(before, "")
+	reached := s.atPiece(s.rand.IntN(smallPieces+3), s.rand.IntN(migrationSteps))
+	s.operating.Go(func() { _ = s.setKeyspace(at, "", fmt.Sprint("shards=", shards)) })
+	select {
+	case m := <-reached:
+		s.journal.note("aimed at a step of a piece at %v", m)
+		return m
+	case <-time.After(longFault):
+		return nil
+	}
 }
 
 // change runs a command, and returns a controller when that has taken a random step; nil if none does.

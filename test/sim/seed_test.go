@@ -23,6 +23,7 @@ type plan struct {
 	capacity    int  // how many bytes of a flood fill a controller; 0: the flood fills none
 	slowRepair  bool // a backfill takes seconds
 	checkpoints bool // the log on disk is replaced often
+	inPieces    bool // a keyspace gets new shards in pieces, even if its items fit twice
 
 	advice        string // where the manual recommends this cluster; empty if it does not
 	sync          string // empty means the default
@@ -62,6 +63,7 @@ func randomPlan(seed uint64) plan {
 	}
 	p.checkpoints = p.durable && r.IntN(2) == 0
 	p.sync = oneOf(r, "", "os")
+	p.inPieces = r.IntN(3) == 0
 	return p
 }
 
@@ -106,7 +108,7 @@ func (p *plan) chooseLimit(r *rand.Rand) {
 
 func (p plan) configure(c *controller.Config) {
 	c.MemoryLimit, c.HotCache, c.Eviction = p.memoryLimit, p.hotCache, p.policy
-	c.ReadLease = p.readLease()
+	c.ReadLease, c.Hooks.AlwaysInPieces = p.readLease(), p.inPieces
 	c.Sync = cmp.Or(p.sync, c.Sync)
 	c.WriteAcks = cmp.Or(p.writeAcks, c.WriteAcks)
 	if p.checkpoints {

@@ -284,7 +284,7 @@ func (w *world) start(machines ...*machine) {
 				(*fn)(m, change, step)
 			}
 		}}
-		hooks.LogSegment = cfg.Hooks.LogSegment
+		hooks.LogSegment, hooks.AlwaysInPieces = cfg.Hooks.LogSegment, cfg.Hooks.AlwaysInPieces
 		hooks.LeaseClock = w.leaseClock(m)
 		hooks.Observe = cfg.Hooks.Observe
 		if w.judge != nil {

@@ -55,7 +55,7 @@ func SumShards(p *status.Placement) *status.Shards {
 	for _, k := range p.Keyspaces.All {
 		fullness = append(fullness, fmt.Sprint(cmp.Or(k.Prefix, `""`), " ", k.Full))
 	}
-	sum := &status.Shards{All: len(p.Shards), Advice: p.Advice, Fullness: strings.Join(fullness, ", ")}
+	sum := &status.Shards{All: len(p.Shards), Advice: p.Advice, Fullness: strings.Join(fullness, ", "), ChangeWaits: p.Keyspaces.Last.Waits}
 	for _, sh := range p.Shards {
 		sum.Wanted = max(sum.Wanted, sh.Wanted)
 		if sh.Coverage == status.NoCopy {

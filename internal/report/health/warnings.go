@@ -56,6 +56,9 @@ func (s *judgement) collectWarnings() {
 		s.Warnings[i].Controllers = append(s.Warnings[i].Controllers, t.Controller)
 	}
 	s.warnOfSmallestLimit()
+	if why := s.shards().ChangeWaits; why != "" {
+		s.Warnings = append(s.Warnings, Warning{Controllers: []string{s.Own.Name}, Text: "a migration waits, as " + why})
+	}
 }
 
 // warnOfSmallestLimit names the memory-limit that applies, if those of the controllers differ.

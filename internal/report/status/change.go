@@ -16,12 +16,14 @@ type Estimate struct {
 	Unmatched []string `json:"unmatched,omitempty"`
 	// Partial is set if a controller has not sent its figures, or cannot list its keys.
 	Partial bool `json:"partial,omitempty"`
-	// Irreversible is set if the change gives the cluster its first map, which the previous release cannot read.
+	// Irreversible is set if the change gives the cluster a map that the previous release cannot read.
 	Irreversible bool `json:"irreversible,omitempty"`
+	// InPieces is set if the items do not fit twice, and move in pieces. After the first one, the change cannot be cancelled.
+	InPieces bool `json:"in_pieces,omitempty"`
 }
 
-// MayEvict reports whether the change needs the operator's consent: it evicts items, or that cannot be ruled out.
-func (e Estimate) MayEvict() bool { return e.Evicted > 0 || e.Partial }
+// MayEvict reports whether the change needs the operator's consent: it evicts more than 1 % of the items, or that cannot be ruled out.
+func (e Estimate) MayEvict() bool { return 100*e.Evicted > e.Items || e.Partial }
 
 // KeyspaceChange is the progress of a change of the table.
 type KeyspaceChange struct {
@@ -33,6 +35,7 @@ type KeyspaceChange struct {
 	Evicted int64  `json:"evicted"`          // the items that were evicted meanwhile
 	Ended   bool   `json:"ended"`            // the change has ended, and all responding controllers know that
 	Error   string `json:"error,omitempty"`  // why the table stays as it was
+	Waits   string `json:"waits,omitempty"`  // why a change in pieces does not go on now
 }
 
 // Resharding is the progress of a change from one shard to several.
@@ -41,6 +44,7 @@ type Resharding struct {
 	Copied int64  `json:"copied"` // an item that changes is copied again
 	Ended  bool   `json:"ended"`
 	Error  string `json:"error,omitempty"` // why the cluster keeps its one shard
+	Waits  string `json:"waits,omitempty"` // see [KeyspaceChange]
 	// Evicted is the number of items that were evicted meanwhile. It is set with Ended.
 	Evicted int64 `json:"evicted"`
 }

@@ -117,13 +117,14 @@ type Fit struct {
 // Shards sums up a [Placement].
 type Shards struct {
 	All         int    `json:"all" stat:"shards"`
-	Unavailable int    `json:"unavailable" stat:"shards_unavailable"`  // shards of which no copy serves
-	Short       int    `json:"short" stat:"shards_short"`              // shards that are served, by fewer copies than they should have
-	Single      int    `json:"single" stat:"shards_single"`            // those of Short that have only one copy
-	Filling     int    `json:"filling" stat:"shards_filling"`          // those of Short for which another copy is being filled
-	Waiting     int    `json:"waiting" stat:"shards_waiting"`          // those of Short that have a copy on an unreachable controller
-	NoRoom      int    `json:"no_room" stat:"shards_no_room"`          // those of Short whose missing copy fits on no controller
-	Wanted      int    `json:"wanted" stat:"replicas"`                 // the most copies that any shard should have
-	Advice      string `json:"advice" stat:"advice,omitzero"`          // see [Report.Advice]
-	Fullness    string `json:"fullness" stat:"keyspaces_percent_full"` // lists each keyspace with its [Keyspace.Full]
+	Unavailable int    `json:"unavailable" stat:"shards_unavailable"`               // shards of which no copy serves
+	Short       int    `json:"short" stat:"shards_short"`                           // shards that are served, by fewer copies than they should have
+	Single      int    `json:"single" stat:"shards_single"`                         // those of Short that have only one copy
+	Filling     int    `json:"filling" stat:"shards_filling"`                       // those of Short for which another copy is being filled
+	Waiting     int    `json:"waiting" stat:"shards_waiting"`                       // those of Short that have a copy on an unreachable controller
+	NoRoom      int    `json:"no_room" stat:"shards_no_room"`                       // those of Short whose missing copy fits on no controller
+	Wanted      int    `json:"wanted" stat:"replicas"`                              // the most copies that any shard should have
+	Advice      string `json:"advice" stat:"advice,omitzero"`                       // see [Report.Advice]
+	Fullness    string `json:"fullness" stat:"keyspaces_percent_full"`              // lists each keyspace with its [Keyspace.Full]
+	ChangeWaits string `json:"change_waits,omitempty" stat:"change_waits,omitzero"` // see [KeyspaceChange.Waits]
 }

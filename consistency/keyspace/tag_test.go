@@ -1,12 +1,12 @@
-package route
+package keyspace
 
 import "testing"
 
-func TestTagOf(t *testing.T) {
+func TestTag(t *testing.T) {
 	for key, want := range map[string]string{
 		"{user1}.name": "user1", "a{b}c{d}": "b", "plain": "", "{}x{y}": "", "{open": "", "x}y": "", "{{a}}": "{a", "": "",
 	} {
-		if got := string(tagOf([]byte(key))); got != want {
+		if got := string(Tag([]byte(key))); got != want {
 			t.Errorf("%q has the tag %q, want %q", key, got, want)
 		}
 	}
