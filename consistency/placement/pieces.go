@@ -94,6 +94,19 @@ func (all Spaces) NumbersOf(prefix string) []int {
 	return slices.DeleteFunc(slices.Clone(all), func(s Space) bool { return s.Prefix != prefix }).Numbers()
 }
 
+// PlaceForPieces places the new shards of the migration that [Map.Change] has just begun again, as if their source were gone. Otherwise a
+// controller without a replica of the source would get more of them than fit.
+func (m *Map) PlaceForPieces(cs []Controller) {
+	from, to := m.Changing()
+	founded := m.Shards[to.First-1].Founded
+	clear(m.Shards[to.First-1:])
+	p := bootstrapPlanner(m, cs, founded)
+	for _, c := range cs {
+		p.held[c.Name] -= m.HeldOf(from, c.Name)
+	}
+	p.bootstrapFrom(to.First - 1)
+}
+
 // InPieces makes the migration that [Map.Change] has just begun move only the first piece. The migration must give an existing keyspace
 // new shards.
 func (m *Map) InPieces() {

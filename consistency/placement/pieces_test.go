@@ -21,6 +21,23 @@ func TestSlotsStay(t *testing.T) {
 	}
 }
 
+func TestNewControllerGetsOnlyItsShareOfPieces(t *testing.T) {
+	f := fleetOf(3)
+	m := New(table("", 6), 2, false, f.cs, 0)
+	f.join("new", "")
+	m, err := m.Change(table("", 8), "", f.cs, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.PlaceForPieces(f.cs)
+	_, to := m.Changing()
+	for _, c := range f.cs {
+		if held := m.HeldOf(to, c.Name); held != 4 {
+			t.Errorf("%s has %d of 16 replicas", c.Name, held)
+		}
+	}
+}
+
 // Every other piece fails once. Each key of the keyspace moves once, and the replicas stay where they are, in closed groups.
 func TestPiecesMoveEachKeyOnce(t *testing.T) {
 	for _, noTags := range []bool{false, true} {
@@ -33,6 +50,7 @@ func TestPiecesMoveEachKeyOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		m.PlaceForPieces(f.cs)
 		m.InPieces()
 		id, moves := m.ChangeID(), make(map[string]int)
 		for piece := 0; ; piece++ {

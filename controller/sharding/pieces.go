@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/files/userinput"
 	"github.com/attunekv/attune/internal/report/status"
 )
 
 // A keyspace whose items do not fit twice gets its new shards in pieces: see [placement.Pieces]. Each piece is a migration, and a failure
-// ends only that piece. Between two pieces the planner repairs and moves replicas as usual.
+// ends only that piece. Between two pieces the planner repairs replicas as usual.
 //
 // An item is stray if it is in a shard where no client looks for it. The source has those of the last piece, which only take room. After a
 // failure the target has those of the failed piece, which would revive the items that clients have deleted since. Each piece first deletes both kinds.
@@ -23,6 +24,22 @@ import (
 type quiet struct {
 	epoch uint64
 	since time.Time
+}
+
+// proposal is the map that would begin a change, and the controllers on which its new shards are placed.
+type proposal struct {
+	next *placement.Map
+	cs   []placement.Controller
+}
+
+// forecastOf returns the forecast for a proposal to change m. If the change needs pieces, it places the new shards of the proposal for these.
+func (t stocktaker) forecastOf(ctx context.Context, own peers.Describe, m *placement.Map, p proposal) (*forecast, error) {
+	f, err := t.forecast(ctx, own, changeTo(m, p.next))
+	if err == nil && f.needsPieces() {
+		p.next.PlaceForPieces(p.cs)
+		f.change, f.inPieces = changeTo(m, p.next), true
+	}
+	return f, err
 }
 
 // nextPiece returns the map that begins the next piece, or m if none can begin now. m has Pieces, and no Migration.

@@ -161,7 +161,7 @@ func TestSimFailedMigrationCountsItsEvictions(t *testing.T) {
 			<-hasRoom
 			w.kill(w.n(3))
 		})
-		err := w.setKeyspace(w.n(1), "", "shards=2")
+		err := w.setKeyspace(w.n(1), "img:", "memory=50%")
 		gone, reported := before-w.items(), w.keyspaceTable().Last.Evicted
 		if err == nil || gone == 0 || reported < gone*9/10 || reported > gone {
 			w.t.Errorf("%d items are gone, and %d reported: %v", gone, reported, err)
