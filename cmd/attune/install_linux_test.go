@@ -92,7 +92,7 @@ func (m *rootedMachine) run(program string, args ...string) (string, error) {
 	case args[0] == "reload":
 		m.settings(service[2])
 		return "", m.units[unit].Process.Signal(syscall.SIGHUP)
-	case args[0] == "enable" && !isActive:
+	case (args[0] == "start" || args[0] == "enable") && service != nil && !isActive:
 		cmd := m.command(service...)
 		cmd.Stderr, m.units[unit] = m.t.Output(), cmd
 		m.t.Cleanup(func() { cmd.Wait() })
@@ -119,7 +119,7 @@ func TestFromInitToTheFirstSet(t *testing.T) {
 	t.Parallel()
 	attunetest.Slow(t)
 	net, dir := newStage(t).net, t.TempDir()
-	wantRun(t, "", 0, `^wrote .*1\.tar, .*2\.tar and .*3\.tar; keep this directory, as it has the CA\n$`, "init", net+"1", net+"2", net+"3", "--memory-limit", "64MiB", "--dir", dir)
+	wantRun(t, "", 0, `^wrote .*1\.tar, .*2\.tar and .*3\.tar; keep this directory, as it holds the CA\n$`, "init", net+"1", net+"2", net+"3", "--memory-limit", "64MiB", "--dir", dir)
 	var controllers []*rootedMachine
 	for i := range 3 {
 		m := newRootedMachine(t, fmt.Sprint(net, i+1))

@@ -224,6 +224,7 @@ func install(t *testing.T, deb, files string) {
 	want(`echo s3cret >/shop.password
 		until attune set shop:k v --user shop --password-file /shop.password 2>/dev/null || [ $((i+=1)) = 60 ]; do sleep 1; done`, "STORED")
 	checkApplicationProxy(run, want)
+	checkProxyAtThePort(t, run, want)
 	run("attune certs n1\n" + blockOf(t, "docs/topics/security.md", "here on n1:") + blockOf(t, "docs/topics/security.md", "Tokens control access:"))
 	run("setpriv --reuid attune --regid attune --clear-groups attune serve --check --tls-dir /etc/attune/certs --admin-token-file /etc/attune/certs/token")
 	run("systemctl disable --now attune; cat /shipped >/etc/attune/config.ini; rm -r /etc/attune/certs /var/lib/attune/*")
@@ -288,6 +289,25 @@ func checkApplicationProxy(run func(command string) string, want func(command, o
 	want(as("shop")+" cat /etc/attune/certs/password /etc/attune/proxy-shop.ini 2>/dev/null || :", "")
 	want("systemctl reload 'attune-proxy@*.service'; "+as("shop")+get, "hello")
 	want("systemctl kill -s KILL attune-proxy@shop; "+as("shop")+get, "hello")
+}
+
+// checkProxyAtThePort installs a proxy at port 11211, at first while another server holds it, and then closes that port again.
+func checkProxyAtThePort(t *testing.T, run func(command string) string, want func(command, out string)) {
+	const units = " attune-proxy.socket attune-proxy"
+	const files = "stat -c '%U %G %a %s' /etc/attune/proxy.ini"
+	before := run("cat /etc/attune/proxy.ini >/shipped-proxy; " + files)
+	run(`printf 'listen = 127.0.0.1:11211\nadmin = 127.0.0.1:9099\n' >/etc/attune/other.ini; systemctl start attune@other
+		until attune ready --config /etc/attune/other.ini || [ $((i+=1)) = 120 ]; do sleep 1; done`)
+	want("attune app add shop 2>/dev/null | attune install 2>&1 | sed -n 's/.*\\(may hold its address\\).*/\\1/p'", "may hold its address")
+	want("systemctl is-enabled"+units+" || :; systemctl is-active"+units+" || :", "disabled\ndisabled\ninactive\ninactive")
+	want(files, before)
+	run("systemctl stop attune@other; rm -r /etc/attune/other.ini /var/lib/attune/other")
+
+	want("attune app add shop 2>/dev/null | attune install 2>/dev/null", "shop is served at 127.0.0.1:11211")
+	want("systemctl is-enabled"+units, "enabled\nenabled")
+	run(blockOf(t, "docs/topics/add-application.md", "<!-- closing the port -->"))
+	want("attune version -s 127.0.0.1:11211 2>&1 | sed -n 's/.*\\(connection refused\\).*/\\1/p'", "connection refused")
+	run("install -m 644 /shipped-proxy /etc/attune/proxy.ini")
 }
 
 // TestVersions checks that package versions sort in the order of the commits.

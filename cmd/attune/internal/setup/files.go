@@ -14,8 +14,11 @@ import (
 	"github.com/attunekv/attune/internal/files/userinput"
 )
 
-// sameGroup leaves a new file with the group of this process.
-const sameGroup = -1
+// owner is the user and the group of a file.
+type owner struct{ uid, gid int }
+
+// thisProcess leaves a new file with the user and the group of this process.
+var thisProcess = owner{-1, -1}
 
 // modeOf returns the permissions of a file, by its path below /etc/attune. Only config.ini has no secret.
 func modeOf(name string) fs.FileMode {
@@ -48,15 +51,15 @@ func readSettings(file string) (settings.Text, error) {
 }
 
 // replaceFile writes a file as a whole, so that no reader sees a part of it, or sees it with other permissions.
-func replaceFile(file string, content []byte, mode fs.FileMode, gid int) error {
+func replaceFile(file string, content []byte, mode fs.FileMode, o owner) error {
 	temp, err := os.CreateTemp(filepath.Dir(file), ".attune")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(temp.Name())
 	_, err = temp.Write(content)
-	if err == nil && gid != sameGroup {
-		err = temp.Chown(-1, gid)
+	if err == nil && o != thisProcess {
+		err = temp.Chown(o.uid, o.gid)
 	}
 	if err := errors.Join(err, temp.Chmod(mode), temp.Sync(), temp.Close()); err != nil {
 		return err
@@ -67,7 +70,7 @@ func replaceFile(file string, content []byte, mode fs.FileMode, gid int) error {
 // change writes files below /etc/attune, and can take that back.
 type change struct {
 	dir   string
-	gid   int // of the service
+	owner owner // of the files that it writes
 	undos []func() error
 }
 
@@ -82,36 +85,40 @@ func (c *change) write(name string, content []byte) error {
 		return err
 	}
 	if former == nil {
+		if err := c.makeDirectory(filepath.Dir(file)); err != nil {
+			return err
+		}
 		c.undos = append(c.undos, func() error { return os.RemoveAll(file) })
-		return errors.Join(makeDirectory(filepath.Dir(file)), replaceFile(file, content, modeOf(name), c.gid))
+		return replaceFile(file, content, modeOf(name), c.owner)
 	}
 	info, err := os.Stat(file)
 	if err != nil {
 		return err
 	}
-	mode := info.Mode().Perm() | 0o040 // the service may have been its owner
-	c.undos = append(c.undos, func() error { return replaceFile(file, former, mode, c.gid) })
+	c.undos = append(c.undos, func() error { return replaceFile(file, former, info.Mode().Perm(), ownerOf(info)) })
+	mode := modeOf(name)
 	if name == configFile {
-		return replaceFile(file, content, mode, c.gid)
+		mode = info.Mode().Perm() | 0o040 // the service may have been its owner
 	}
-	return replaceFile(file, content, modeOf(name), c.gid)
+	return replaceFile(file, content, mode, c.owner)
 }
 
 // makeDirectory creates a directory and its parents, which the service can enter whatever the umask is.
-func makeDirectory(dir string) error {
+func (c *change) makeDirectory(dir string) error {
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := makeDirectory(filepath.Dir(dir)); err != nil {
+	if err := c.makeDirectory(filepath.Dir(dir)); err != nil {
 		return err
 	}
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
+	c.undos = append(c.undos, func() error { return os.Remove(dir) })
 	return os.Chmod(dir, 0o755)
 }
 
-// undo puts the former files back, because of an error. It returns the error for the operator.
+// undo puts the former files back, with their owners and modes, because of an error. It returns the error for the operator.
 func (c *change) undo(why error) error {
 	var failed error
 	for _, undo := range slices.Backward(c.undos) {
@@ -120,7 +127,7 @@ func (c *change) undo(why error) error {
 	if failed != nil {
 		return fmt.Errorf("%w\nthe former files could not be put back: %w", why, failed)
 	}
-	return fmt.Errorf("the files have their former content: %w", why)
+	return fmt.Errorf("%w\nthe files are as they were", why)
 }
 
 // shareCertificate reports whether two texts in PEM format have a block in common. While a CA is being replaced, a file has two.

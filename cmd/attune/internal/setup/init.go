@@ -51,7 +51,7 @@ admin token, the user ops, a key for applications and config.ini into a director
 tar for each machine, which attune install reads there. A MACHINE is an IP address or a host name,
 without a port. The command contacts no machine, and prints no secret.
 
-Keep the directory in a safe place, as it has the key of the CA. Run the command there again to:
+Keep the directory in a safe place, as it holds the key of the CA. Run the command there again to:
 
   renew the certificates      give no machines; each certificate then lasts a year again
   add or replace a machine    list all machines that the cluster is to have
@@ -109,7 +109,7 @@ func (d directory) init(out io.Writer, hosts []string, memoryLimit string) error
 		tars = append(tars, host+".tar")
 	}
 	tars[0] = d.path(tars[0])
-	fmt.Fprintf(out, "wrote %s; keep this directory, as it has the CA\n", inWords(tars))
+	fmt.Fprintf(out, "wrote %s; keep this directory, as it holds the CA\n", inWords(tars))
 	if len(former) > 0 {
 		fmt.Fprintln(out, "note: a new or reinstalled machine gets config.ini and users from this directory; if the running controllers have newer ones, as after a revocation, copy those here, and repeat the command")
 	}
@@ -173,7 +173,7 @@ func createOnce(file, text string) error {
 	if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return replaceFile(file, []byte(text), 0o600, sameGroup)
+	return replaceFile(file, []byte(text), 0o600, thisProcess)
 }
 
 func (d directory) writeTar(host string) error {
@@ -189,10 +189,10 @@ func (d directory) writeTar(host string) error {
 	if err != nil {
 		return err
 	}
-	return replaceFile(d.path(host+".tar"), packed, 0o600, sameGroup)
+	return replaceFile(d.path(host+".tar"), packed, 0o600, thisProcess)
 }
 
-// removeTars removes those of machines that have left the cluster, so that nobody installs them.
+// removeTars deletes the tar of each host. These machines are no longer in the cluster, so their tars must not be installed by mistake.
 func (d directory) removeTars(hosts []string) error {
 	for _, host := range hosts {
 		if err := os.Remove(d.path(host + ".tar")); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -45,7 +45,8 @@ func NewInstallCommand() *cobra.Command {
 		Short: "Install and start a controller or a proxy on this machine",
 		Long: `Install reads a tar of attune init, or a file of attune app add, from standard input. It writes the
 files below /etc/attune, checks them, and has systemd start or reload the service. It needs root and
-the package of attune. If the check fails, nothing changes. You can repeat the command.
+the package of attune. If the check fails, or a proxy's address is taken, nothing changes. You can
+repeat the command.
 
 A tar starts the controller. On a machine that already has that controller, it replaces only the
 certificate with its key, and the list of machines in join. The tar of another machine or another
@@ -144,7 +145,7 @@ func (m *Machine) newChange() (*change, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: install the package of attune first, or see docs/topics/by-hand.md", err)
 	}
-	return &change{dir: m.path(""), gid: gid}, nil
+	return &change{dir: m.path(""), owner: owner{thisProcess.uid, gid}}, nil
 }
 
 // check runs attune serve or attune proxy with --check, and passes its warnings on.

@@ -19,7 +19,7 @@ var validGroup = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]*$`)
 // proxyService describes a proxy as the units of the package run it.
 type proxyService struct {
 	file, unit string
-	enabled    []string // the units to enable
+	units      []string // its socket and its service
 	address    string   // of its socket unit
 }
 
@@ -29,7 +29,7 @@ func proxyFor(group string) proxyService {
 		return proxyService{"proxy.ini", "attune-proxy", []string{"attune-proxy.socket", "attune-proxy"}, "127.0.0.1:11211"}
 	}
 	unit := "attune-proxy@" + group
-	return proxyService{"proxy-" + group + ".ini", unit, []string{unit}, "unix:/run/attune-proxy-" + group + ".sock"}
+	return proxyService{"proxy-" + group + ".ini", unit, []string{unit + ".socket", unit}, "unix:/run/attune-proxy-" + group + ".sock"}
 }
 
 func (m *Machine) installProxy(input []byte, group string) error {
@@ -83,10 +83,10 @@ func (m *Machine) checkGroup(group string) error {
 	return nil
 }
 
-// checkApplication returns an error unless a proxy's file has no settings, or is for the same application and cluster as given. The
+// checkApplication returns an error if a proxy's file is for another application or another cluster than given. The
 // error continues a sentence about that file.
 func checkApplication(installed, given settings.Text) error {
-	if len(installed.Keys()) == 0 {
+	if installed.Value("controllers") == "" && installed.Value("user") == "" { // other settings, such as listen, may be prepared
 		return nil
 	}
 	if installed.Value("user") != given.Value("user") {
@@ -146,8 +146,16 @@ func (m *Machine) startProxy(service proxyService, text settings.Text) error {
 		}
 		return nil
 	}
-	if _, err := m.run("systemctl", slices.Concat([]string{"enable", "--now"}, service.enabled)...); err != nil {
-		return fmt.Errorf("the file is installed, but the proxy has not started; a memcached may hold its address: %w", err)
+	// Enabled units would take the address at the next boot, before the memcached that holds it now. So they must start first.
+	for _, unit := range service.units {
+		if _, err := m.run("systemctl", "start", unit); err != nil {
+			_, stopping := m.run("systemctl", slices.Concat([]string{"stop"}, service.units)...)
+			_, _ = m.Run("systemctl", "reset-failed", unit) // or systemd calls the machine degraded; it fails if the unit is not marked
+			return c.undo(errors.Join(fmt.Errorf("the proxy has not started; a memcached may hold its address: %w", err), stopping))
+		}
+	}
+	if _, err := m.run("systemctl", slices.Concat([]string{"enable"}, service.units)...); err != nil {
+		return fmt.Errorf("the proxy runs, but will not start after a reboot: %w", err)
 	}
 	return nil
 }
@@ -158,7 +166,7 @@ func (m *Machine) warnOfOpenProxy() {
 	forGroups, _ := filepath.Glob(m.path(proxyFor("*").file)) // the pattern is valid
 	text, _ := readSettings(m.path(open.file))                // a proxy could not read it either
 	if user := text.Value("user"); user != "" && len(forGroups) > 0 {
-		fmt.Fprintf(m.Warnings, "attune: warning: every process of this machine, whatever its group, can use the keys of %s at %s; to prevent that, give that proxy a --group, too\n",
+		fmt.Fprintf(m.Warnings, "attune: warning: every process of this machine, whatever its group, can use the keys of %s at %s; to close that port, see docs/topics/add-application.md\n",
 			user, addressOf(text, open))
 	}
 }

@@ -60,7 +60,7 @@ type mock struct {
 func newMock(t *testing.T, host string) *mock {
 	m := &mock{t: t, active: make(map[string]bool), fails: make(map[string]string)}
 	m.Machine = Machine{Root: t.TempDir(), Run: m.pretend, Is: func(other string) bool { return other == host }, Out: &m.printed, Warnings: &m.printed}
-	if err := errors.Join(makeDirectory(m.path("")), makeDirectory(m.Root+"/run/systemd/system")); err != nil {
+	if err := errors.Join(os.MkdirAll(m.path(""), 0o755), os.MkdirAll(m.Root+"/run/systemd/system", 0o755)); err != nil {
 		t.Fatal(err)
 	}
 	writeText(m.path(configFile), "# Of the package.\n#join =\n")
@@ -79,22 +79,31 @@ func (m *mock) pretend(program string, args ...string) (string, error) {
 	switch {
 	case program == "getent":
 		return fmt.Sprintf("%s:x:%d:\n", last, os.Getgid()), nil
-	case args[0] == "enable":
+	case args[0] == "start", args[0] == "enable" && args[1] == "--now":
 		m.active[last] = true
+	case args[0] == "stop":
+		for _, unit := range args[1:] {
+			delete(m.active, unit)
+		}
 	case args[0] == "is-active" && !m.active[last]:
 		return "", failed
 	}
 	return "", nil
 }
 
-// files returns the mode and the content of each file below the root.
+// files returns the mode, the owner and the content of each file and directory below the root.
 func (m *mock) files() map[string]string {
 	all := make(map[string]string)
 	err := filepath.WalkDir(m.Root, func(file string, d fs.DirEntry, err error) error {
-		if err == nil && !d.IsDir() {
-			all[file] = fmt.Sprint(must(d.Info()).Mode(), textOf(file))
+		if err != nil {
+			return err
 		}
-		return err
+		info := must(d.Info())
+		all[file] = fmt.Sprint(info.Mode(), ownerOf(info))
+		if !d.IsDir() {
+			all[file] += textOf(file)
+		}
+		return nil
 	})
 	return must(all, err)
 }
@@ -242,7 +251,7 @@ func TestInstallOfAControllerRefuses(t *testing.T) {
 	m.refuses(own[:700], "", "damaged")
 	m.refuses("", "", "the command before may have failed")
 	m.refuses(strings.Repeat("x", maxInput+1), "", "more than 16 MiB")
-	for command, reason := range map[string]string{"getent": "install the package", "attune serve --check": "the files have their former content: a mistake"} {
+	for command, reason := range map[string]string{"getent": "install the package", "attune serve --check": "a mistake\nthe files are as they were"} {
 		m.fails = map[string]string{command: "attune: a mistake"}
 		m.refuses(own, "", reason)
 	}
@@ -268,7 +277,7 @@ func TestServiceThatDoesNotRunIsAnError(t *testing.T) {
 			{tar, "journalctl -u attune says why", []string{"attune ready", "systemctl is-active"}},
 			{tar, "has not started", []string{"systemctl enable"}},
 			{tar, "run attune serve --config", nil},
-			{shop, "a memcached may hold its address", []string{"systemctl enable"}},
+			{shop, "will not start after a reboot", []string{"systemctl enable"}},
 			{shop, "does not serve shop yet", []string{"attune stats"}},
 			{shop, "run attune proxy --config", nil},
 		} {
@@ -290,10 +299,10 @@ func TestServiceThatDoesNotRunIsAnError(t *testing.T) {
 func TestProxiesAreInstalledAndRotated(t *testing.T) {
 	d, m := newCluster(t, "10.0.0.1"), newMock(t, "web1")
 	m.install(d.application("shop", "one"), "", "shop is served at 127.0.0.1:11211\n")
-	m.wantCall("systemctl enable --now attune-proxy.socket attune-proxy")
+	m.wantCall("systemctl enable attune-proxy.socket attune-proxy")
 	m.wantFile("proxy.ini", 0o640, d.application("shop", "one"))
 	m.install(d.application("blog", "two"), "blog", "blog is served at unix:/run/attune-proxy-blog.sock\n", "can use the keys of app/shop at 127.0.0.1:11211", "only with --server unix:")
-	m.wantCall("systemctl enable --now attune-proxy@blog")
+	m.wantCall("systemctl enable attune-proxy@blog.socket attune-proxy@blog")
 	m.wantFile("proxy-blog.ini", 0o640, "listen = unix:/run/attune-proxy-blog.sock\nadmin = off\n-----BEGIN")
 	m.wantFile(configFile, 0o644, "# Of the package.\n#join =\nclient-server = 127.0.0.1:11211\n")
 
@@ -310,8 +319,38 @@ func TestProxiesAreInstalledAndRotated(t *testing.T) {
 	}
 	for _, command := range []string{"attune proxy --check", "systemctl reload"} {
 		m.fails = map[string]string{command: "a mistake"}
-		m.refuses(d.application("shop", "six"), "", "the files have their former content")
+		m.refuses(d.application("shop", "six"), "", "the files are as they were")
 	}
+}
+
+func TestFailedInstallRestoresOwnersAndModes(t *testing.T) {
+	d, m := newCluster(t, "10.0.0.1"), newMock(t, "10.0.0.1")
+	for _, name := range []string{configFile, "proxy.ini"} {
+		err := os.Chmod(m.path(name), 0o600)
+		if os.Geteuid() == 0 {
+			err = errors.Join(err, os.Chown(m.path(name), 1234, 5678))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	m.fails["attune"] = "a mistake"
+	m.refuses(d.tar("10.0.0.1"), "", "the files are as they were")
+	m.refuses(d.application("shop", "one"), "", "the files are as they were")
+}
+
+// A proxy that is left enabled would take the port of the memcached at the next boot.
+func TestProxyThatCannotStartLeavesNothing(t *testing.T) {
+	d, m := newCluster(t, "10.0.0.1"), newMock(t, "web1")
+	m.fails["systemctl start attune-proxy.socket"] = "Job failed."
+	m.refuses(d.application("shop", "one"), "", "a memcached may hold its address")
+	if slices.ContainsFunc(m.calls, func(call string) bool { return strings.HasPrefix(call, "systemctl enable") }) {
+		t.Errorf("the calls are %q", m.calls)
+	}
+
+	clear(m.fails)
+	writeText(m.path("proxy.ini"), "listen = 127.0.0.1:11212\n")
+	m.install(d.application("shop", "one"), "", "shop is served at 127.0.0.1:11212\n")
 }
 
 func TestCommandsOnAControllersMachineStayWithTheController(t *testing.T) {
