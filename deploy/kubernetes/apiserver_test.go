@@ -48,7 +48,9 @@ func TestAPIServer(t *testing.T) {
 	config, err := env.Start()
 	defer env.Stop()
 	check(t, err)
-	for name, test := range map[string]func(server){"manifests": testManifests, "edits": testEdits, "operator": testOperator, "token": testToken} {
+	for name, test := range map[string]func(server){
+		"manifests": testManifests, "edits": testEdits, "operator": testOperator, "token": testToken, "applications": testApplications,
+	} {
 		t.Run(name, func(t *testing.T) {
 			s, config := server{t: t, namespace: name, kubeconfig: env.KubeConfig}, rest.CopyConfig(config)
 			config.WarningHandler = s
@@ -107,9 +109,11 @@ func testManifests(s server) {
 	shop, err := kubernetes.Parse(s.namespace, read(t, "examples/sidecar.yaml"))
 	check(t, err)
 	check(t, s.Create(t.Context(), shop[0]))
-	withTLS, err := yaml.YAMLToJSON([]byte(read(t, "examples/sidecar-tls.yaml")))
-	check(t, err)
-	check(t, s.Patch(t.Context(), shop[0], client.RawPatch(types.StrategicMergePatchType, withTLS)))
+	for _, file := range []string{"examples/sidecar-tls.yaml", "examples/sidecar-login.yaml"} {
+		patch, err := yaml.YAMLToJSON([]byte(read(t, file)))
+		check(t, err)
+		check(t, s.Patch(t.Context(), shop[0], client.RawPatch(types.StrategicMergePatchType, patch)))
+	}
 }
 
 func testEdits(s server) {
@@ -187,6 +191,15 @@ func (s server) helm(args string) {
 	}
 }
 
+// chartForAnyVersion returns a copy of the chart for the API server of the tests, which was built without a version number.
+func chartForAnyVersion(t *testing.T) string {
+	chart := t.TempDir()
+	check(t, os.CopyFS(chart, os.DirFS("chart")))
+	anyVersion := strings.Replace(read(t, "chart/Chart.yaml"), "kubeVersion:", "#", 1)
+	check(t, os.WriteFile(filepath.Join(chart, "Chart.yaml"), []byte(anyVersion), 0o600))
+	return chart
+}
+
 // Running pods have the generated token, so neither Helm nor the operator may replace or delete it.
 func testToken(s server) {
 	t, ctx := s.t, s.t.Context()
@@ -206,11 +219,7 @@ func testToken(s server) {
 			}
 		}
 	}
-	// The API server of the tests was built without a version number.
-	chart := t.TempDir()
-	check(t, os.CopyFS(chart, os.DirFS("chart")))
-	anyVersion := strings.Replace(read(t, "chart/Chart.yaml"), "kubeVersion:", "#", 1)
-	check(t, os.WriteFile(filepath.Join(chart, "Chart.yaml"), []byte(anyVersion), 0o600))
+	chart := chartForAnyVersion(t)
 	upgrade := func(set string) func() {
 		return func() { s.helm("upgrade --install helm " + chart + " --set " + set) }
 	}
@@ -224,4 +233,42 @@ func testToken(s server) {
 		check(t, err)
 	}
 	keepsToken("cache", reconcile, reconcile)
+}
+
+// The Secret of an application keeps its login through all changes, and ends with the application.
+func testApplications(s server) {
+	t, ctx := s.t, s.t.Context()
+	follows := func(cluster string, list func(applications string)) {
+		t.Helper()
+		get := func(application string) (secret corev1.Secret, err error) {
+			err = s.Get(ctx, client.ObjectKey{Namespace: s.namespace, Name: cluster + "-app-" + application}, &secret)
+			return secret, err
+		}
+		list("shop")
+		shop, err := get("shop")
+		check(t, err)
+		shop.StringData = map[string]string{"proxy.ini": "a login"}
+		check(t, s.Update(ctx, &shop))
+		for _, applications := range []string{"shop", "blog,shop", "shop"} {
+			list(applications)
+			if shop, err := get("shop"); string(shop.Data["proxy.ini"]) != "a login" {
+				t.Errorf("%s with %s: the shop has %q, %v", cluster, applications, shop.Data, err)
+			}
+			if _, err := get("blog"); apierrors.IsNotFound(err) == strings.Contains(applications, "blog") {
+				t.Errorf("%s with %s: the Secret of the blog: %v", cluster, applications, err)
+			}
+		}
+	}
+	chart := chartForAnyVersion(t)
+	follows("helm", func(applications string) {
+		s.helm("upgrade --install helm " + chart + " --set usersSecret=users,settings.peer-tls=off,applications={" + applications + "}")
+	})
+
+	o := s.create("cache", values{"usersSecret": "users", "settings": values{"peer-tls": "off"}})
+	follows("cache", func(applications string) {
+		check(t, s.Patch(ctx, o, s.patch("spec: {applications: ["+applications+"]}")))
+		restarted := operator.Reconciler{Client: s.Client, Events: new(events.FakeRecorder)}
+		_, err := restarted.Reconcile(ctx, ctrl.Request{NamespacedName: client.ObjectKeyFromObject(o)})
+		check(t, err)
+	})
 }

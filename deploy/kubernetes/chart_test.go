@@ -131,6 +131,9 @@ func TestEveryValueHasOneDefaultAndAnEffect(t *testing.T) {
 		if name == "tlsSecret" { // usersSecret requires it
 			given = values{name: "tls", "tokenSecret": "own"}
 		}
+		if name == "usersSecret" { // applications require it
+			given = values{name: "users", "tlsSecret": "tls", "tokenSecret": "own"}
+		}
 		with, err := kubernetes.Render("shop", "cache", given)
 		check(t, err)
 		rest := maps.Clone(given)
@@ -152,6 +155,8 @@ func TestBadValuesAreRefused(t *testing.T) {
 		"namespaces.shop=9090":                         "already in use",
 		"namespaces.a=11212,namespaces.b=11212":        "already in use",
 		"namespaces.My_Shop=11212":                     "lower-case",
+		"applications={shop}":                          "require usersSecret",
+		"applications={My_Shop}":                       "/applications/0",
 		"backend=pebble":                               "requires storage",
 		"usersSecret=users":                            "settings.peer-tls",
 		"usersSecret=users,networkPolicy.enabled=true": "settings.peer-tls",
@@ -205,6 +210,31 @@ func TestNamespaceIsANamedPort(t *testing.T) {
 				t.Errorf("%s occurs %d times, want %d", text, got, want)
 			}
 		}
+	}
+}
+
+func TestApplicationsGetSecretsAndReplaceNoPod(t *testing.T) {
+	const withLogins = "template cache chart --set tlsSecret=keys,usersSecret=keys,tokenSecret=keys"
+	with := helm(t, withLogins+",applications={shop,blog}")
+	for text, want := range map[string]int{
+		"kind: Secret\nmetadata:\n  name: \"cache-app-":                            2,
+		`resourceNames: ["cache-app-shop","cache-app-blog"], verbs: [get, update]`: 3,
+		"- --applications=shop,blog\n":                                             1,
+		"helm.sh/hook: post-install,post-upgrade,post-rollback":                    4,
+	} {
+		if got := strings.Count(with, text); got != want {
+			t.Errorf("%s occurs %d times, want %d", text, got, want)
+		}
+	}
+	// With --reuse-values, the values of 0.10.0 lack the field. The jobs may then run its image, which lacks the flag.
+	for _, none := range []string{"", ",applications=null"} {
+		if found := regexp.MustCompile("applications|-app-|post-install").FindString(helm(t, withLogins+none)); found != "" {
+			t.Errorf("a cluster without applications has %q", found)
+		}
+	}
+	const pods = " --show-only templates/statefulset.yaml"
+	if helm(t, withLogins+pods) != helm(t, withLogins+",applications={shop}"+pods) {
+		t.Error("an application changes the StatefulSet")
 	}
 }
 

@@ -30,7 +30,7 @@ func newResizeCommand() *cobra.Command {
 			if min(g.Controllers, g.Shards, g.Replicas) < 0 {
 				return errors.New("numbers must not be negative")
 			}
-			return converge(cmd.Context(), args[0], g)
+			return converge(cmd.Context(), args[0], g, nil)
 		},
 	}
 	f := cmd.Flags()
@@ -44,18 +44,22 @@ func newResizeCommand() *cobra.Command {
 
 func newRolloutCommand() *cobra.Command {
 	g := rollout.Goal{Replace: true}
+	var applications []string
 	cmd := &cobra.Command{
 		Use:   "rollout STATEFULSET",
-		Short: "Replace outdated pods one at a time, and exit",
+		Short: "Replace outdated pods one at a time, give new applications their logins, and exit",
 		Args:  cobra.ExactArgs(1),
-		RunE:  func(cmd *cobra.Command, args []string) error { return converge(cmd.Context(), args[0], g) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return converge(cmd.Context(), args[0], g, applications)
+		},
 	}
 	cmd.Flags().BoolVar(&g.AllowDataLoss, "allow-data-loss", false, "replace a pod even if it has the only copy of its items")
+	cmd.Flags().StringSliceVar(&applications, "applications", nil, "applications whose Secrets get a login if they have none")
 	return cmd
 }
 
-// converge takes steps until the goal is reached or refused.
-func converge(ctx context.Context, name string, g rollout.Goal) error {
+// converge takes steps until the goal is reached or refused. It then issues the missing logins of applications.
+func converge(ctx context.Context, name string, g rollout.Goal, applications []string) error {
 	config, namespace, err := connect()
 	if err != nil {
 		return err
@@ -86,10 +90,13 @@ func converge(ctx context.Context, name string, g rollout.Goal) error {
 		// Unless the size changes, do not wait for an unhealthy cluster: the upgrade may be what repairs it.
 		needed = needed || g.Resizes(s)
 		if !needed || step.Phase == rollout.Ready {
-			log.Print("done")
-			return true, nil
-		}
-		if _, err := c.Do(ctx, step, g); err != nil {
+			err := c.IssueLogins(ctx, s, applications)
+			if err == nil {
+				log.Print("done")
+				return true, nil
+			}
+			step.Message = err.Error() // a new key may still be on its way to the pods
+		} else if _, err := c.Do(ctx, step, g); err != nil {
 			step.Message += ": " + err.Error()
 		}
 		if step.Message != last {

@@ -32,8 +32,14 @@ storageClass: ""
 # kubectl drain then needs --delete-emptydir-data.
 temporaryVolume: false
 
-# Further ports for clients, each with keys of its own, such as {shop: 11212, logins: 11213}. The Service
-# calls them memcache-shop and memcache-logins. A change replaces the pods. See docs/topics/namespaces.md.
+# Applications, each with a login and keys of its own, such as [shop, blog]. The Secret NAME-app-shop then
+# holds the settings for the shop's sidecars. It requires a usersSecret with the line "applications KEY".
+# A change replaces no pod. Removing a name deletes its Secret, but does not revoke its login.
+applications: []
+
+# Without logins: further ports for clients, each with keys of its own, such as
+# {shop: 11212, logins: 11213}. The Service calls them memcache-shop and memcache-logins. A change
+# replaces the pods. See docs/topics/namespaces.md.
 namespaces: {}
 
 # Further settings of attune, such as max-item-size: 4MiB. Pods are replaced only for those that

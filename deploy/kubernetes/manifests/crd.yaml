@@ -85,6 +85,11 @@ spec:
                 storage: {type: string, pattern: "^([1-9][0-9]*[MGT]i)?$", default: "", x-kubernetes-validations: *fixed, description: The size of each volume; empty for none.}
                 storageClass: {type: string, default: "", x-kubernetes-validations: *fixed}
                 temporaryVolume: {type: boolean, description: "Without storage, give each pod an emptyDir for the data of transfers that does not fit its memory."}
+                applications:
+                  description: "Applications, each with a login and keys of its own. The Secret NAME-app-APPLICATION holds the settings for its proxies."
+                  type: array
+                  maxItems: 256
+                  items: {type: string, pattern: "^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$"}
                 namespaces:
                   description: "Further ports for clients, each with keys of its own: the port number for each name."
                   type: object
@@ -147,6 +152,7 @@ spec:
                 shards: {type: integer, description: As last reported by the cluster.}
                 replicas: {type: integer, description: "The copies of each item, as last reported by the cluster."}
                 selector: {type: string}
+                applications: {type: array, items: {type: string}, description: The applications for which the operator has created Secrets.}
                 conditions:
                   type: array
                   x-kubernetes-list-type: map

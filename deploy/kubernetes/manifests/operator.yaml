@@ -20,8 +20,8 @@ rules:
   - {apiGroups: [""], resources: [pods], verbs: [list, patch, delete]}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [delete]}
-  # For tlsSecret and tokenSecret, and to create an admin token for a cluster without tokenSecret.
-  - {apiGroups: [""], resources: [secrets], verbs: [get, create]}
+  # To read tlsSecret and tokenSecret, to create a missing admin token, and for the Secrets of applications.
+  - {apiGroups: [""], resources: [secrets], verbs: [get, create, update, delete]}
   - {apiGroups: ["", events.k8s.io], resources: [events], verbs: [create, patch]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update]}
 ---

@@ -110,6 +110,10 @@ func (r *Reconciler) advance(ctx context.Context, res *unstructured.Unstructured
 	if err != nil {
 		return rollout.Step{Phase: rollout.Refused, Message: err.Error()}, nil
 	}
+	if err := r.removeApplications(ctx, res, a, c); err != nil {
+		return rollout.Step{}, err
+	}
+	a.Status.Applications = a.Spec.Applications
 	changed, err := r.apply(ctx, res, objects)
 	if err != nil || len(s.Pods) == 0 {
 		return rollout.Step{Phase: rollout.Starting, Message: "creating the pods"}, err
@@ -117,6 +121,9 @@ func (r *Reconciler) advance(ctx context.Context, res *unstructured.Unstructured
 	s.Stale = s.Stale || changed
 	step := rollout.Next(s, goal)
 	if step.Phase == rollout.Ready {
+		if err := c.IssueLogins(ctx, s, a.Spec.Applications); err != nil {
+			return rollout.Step{}, err
+		}
 		return r.autoscale(ctx, res, a, s)
 	}
 	if done, err := c.Do(ctx, step, goal); err != nil {

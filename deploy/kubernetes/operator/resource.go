@@ -23,6 +23,7 @@ type spec struct {
 	Level         string            `json:"level"`
 	Memory        resource.Quantity `json:"memory"`
 	AllowDataLoss bool              `json:"allowDataLoss"`
+	Applications  []string          `json:"applications"`
 	Autoscaling   *autoscaling      `json:"autoscaling"`
 }
 
@@ -37,6 +38,7 @@ type status struct {
 	Shards             int                `json:"shards,omitempty"`
 	Replicas           int                `json:"replicas,omitempty"`
 	Selector           string             `json:"selector"`
+	Applications       []string           `json:"applications"`
 	Conditions         []metav1.Condition `json:"conditions"`
 }
 

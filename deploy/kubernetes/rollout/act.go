@@ -51,13 +51,13 @@ func (c Cluster) execute(ctx context.Context, s *State, step Step, g Goal) error
 	}
 	switch pod := p.admin.pod; step.Action {
 	case Reshard:
-		return c.post(ctx, p.admin, "/shards", g.shardsForm())
+		return c.post(ctx, p.admin, "/shards", g.shardsForm(), new(any))
 	case Withdraw, Restore:
 		patch := client.MergeFrom(pod.DeepCopy())
 		pod.Labels[clientsLabel] = strconv.FormatBool(step.Action == Restore)
 		return c.Client.Patch(ctx, pod, patch)
 	case Leave:
-		return c.post(ctx, p.admin, "/leave", url.Values{"for-good": {"yes"}})
+		return c.post(ctx, p.admin, "/leave", url.Values{"for-good": {"yes"}}, new(any))
 	case Shrink:
 		return c.scale(ctx, s, -1)
 	case Evict: // so that a node drain cannot take a second pod at the same time

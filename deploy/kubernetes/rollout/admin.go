@@ -20,7 +20,7 @@ import (
 
 const adminTimeout = 5 * time.Second
 
-// errNotFound is status 404, which a controller returns if it has no shards, or has not done a resharding.
+// errNotFound is status 404, which a controller returns if it has no shards, has not done a resharding, or does not know the path.
 var errNotFound = errors.New("not found")
 
 // admin is a client of the admin API of one pod.
@@ -84,13 +84,13 @@ func (a admin) name() string {
 	return a.pod.Name
 }
 
-// post sends a change with the token of that pod.
-func (c Cluster) post(ctx context.Context, to admin, path string, form url.Values) error {
+// post sends a request with the token of that pod, and decodes the response into v.
+func (c Cluster) post(ctx context.Context, to admin, path string, form url.Values, v any) error {
 	token, err := c.secret(ctx, &to.pod.Spec, "token", "token")
 	if err != nil {
 		return err
 	}
-	return to.call(ctx, http.MethodPost, path, strings.TrimSpace(string(token)), form, new(any))
+	return to.call(ctx, http.MethodPost, path, strings.TrimSpace(string(token)), form, v)
 }
 
 // secret returns a file of the Secret in a pod's volume; nil if it has no such volume.

@@ -11,6 +11,7 @@ backend: sidecar
 sidecar: {image: "memcached:1.6", memory: 2Gi}
 storage: 10Gi
 storageClass: fast
+applications: [shop, blog]
 namespaces: {shop: 11212, logins-of-the-shop-in-europe: 11213}
 settings: {max-conns: 1000000, pprof: true, max-item-size: 4MiB}
 drainSeconds: 20

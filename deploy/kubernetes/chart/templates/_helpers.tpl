@@ -99,3 +99,12 @@ admin address. The Secret stays once it exists, as old pods need it during a rol
 {{- $name := printf "%s-generated-token" .Release.Name }}
 {{- if or (not .Values.tokenSecret) (lookup "v1" "Secret" .Release.Namespace $name) }}{{ $name }}{{ end }}
 {{- end }}
+
+{{/* The names of the Secrets of the applications, as a list in JSON. */}}
+{{- define "attune.applicationSecrets" -}}
+{{- $names := list }}
+{{- range .Values.applications }}
+{{- $names = append $names (printf "%s-app-%s" $.Release.Name .) }}
+{{- end }}
+{{- uniq $names | toJson }}
+{{- end }}

@@ -22,6 +22,9 @@ rules:
   {{- with compact (list .Values.tlsSecret .Values.tokenSecret (include "attune.generatedToken" .)) }}
   - {apiGroups: [""], resources: [secrets], resourceNames: {{ toJson . }}, verbs: [get]}
   {{- end }}
+  {{- with include "attune.applicationSecrets" . | fromJsonArray }}
+  - {apiGroups: [""], resources: [secrets], resourceNames: {{ toJson . }}, verbs: [get, update]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -36,6 +36,9 @@
 {{- if and .Values.usersSecret (not .Values.tlsSecret) (not $plainPeers) }}
 {{- fail "clients must log in, but any pod that reaches the peer port could join the cluster and copy all data: create the cluster with tlsSecret or, if a network policy admits only the controllers, set settings.peer-tls to off" }}
 {{- end }}
+{{- if and .Values.applications (not .Values.usersSecret) }}
+{{- fail "applications log in, so they require usersSecret, with the line `applications KEY`: see Applications in docs/topics/kubernetes.md" }}
+{{- end }}
 
 {{- $now := include "attune.fixed" . | fromJson }}
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
