@@ -89,7 +89,7 @@ spec:
                   description: "Applications, each with a login and keys of its own. The Secret NAME-app-APPLICATION holds the settings for its proxies."
                   type: array
                   maxItems: 256
-                  items: {type: string, pattern: "^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$"}
+                  items: {type: string, pattern: "^[a-z0-9-]{0,31}[a-z0-9]$"}
                 namespaces:
                   description: "Further ports for clients, each with keys of its own: the port number for each name."
                   type: object
