@@ -73,7 +73,7 @@ func (s *session) noteInput(pause time.Duration) {
 
 // sentAt returns the earliest time at which the client can have sent the commands of the round.
 func (s *session) sentAt() time.Time {
-	sent := s.port.proxy.stalls.earliest(s.arrival.readSince)
+	sent := s.port.proxy.stalls.Earliest(s.arrival.readSince, noticeableDelay) // not all sessions wake at once
 	// Only the kernel knows if the session was held up for a shorter time while it waited for input.
 	silence, known := socketSilence(rawio.Unwrap(s.client))
 	lastArrival := time.Now().Add(kernelTick - silence)

@@ -74,7 +74,7 @@ func (c *controller) probe(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		result, hasStalled := c.lastProbe(), p.stalls.anySince(began)
+		result, hasStalled := c.lastProbe(), p.stalls.AnySince(began)
 		if hasStalled && errors.Is(err, errNoAnswer) {
 			wait = reconnectAfter
 			continue

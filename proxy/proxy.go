@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/lookup"
 	"github.com/attunekv/attune/internal/transport/network"
+	"github.com/attunekv/attune/internal/transport/pauses"
 	"github.com/attunekv/attune/proxy/cache"
 	"github.com/attunekv/attune/proxy/debtfile"
 	"github.com/attunekv/attune/proxy/reload"
@@ -84,7 +85,7 @@ type Proxy struct {
 	names   lookup.Resolver
 	slots   slots
 	readers readers
-	stalls  stalls
+	stalls  *pauses.Detector
 	cache   *cache.Cache   // nil without Options.Cache
 	trunks  sync.WaitGroup // waits for their goroutines
 
@@ -97,6 +98,7 @@ func New(o Options) *Proxy {
 		o.IsLocal = isLocal
 	}
 	p := &Proxy{o: o, seed: cmp.Or(o.Former.Seed, rand.Uint64()), memory: memory{limit: o.Memory}, stopping: make(chan struct{})}
+	p.stalls = pauses.NewDetector(pauses.CheckEvery, pauses.IsLate)
 	p.windows.limit = o.Memory / windowShare
 	if o.Net != nil {
 		p.names.Source = o.Net.LookupIP
@@ -127,7 +129,7 @@ func (p *Proxy) Serve(ctx context.Context) {
 			all.listen(pt, l)
 		}
 	}
-	following.Go(func() { p.stalls.watch(running) })
+	following.Go(func() { p.stalls.Watch(running) })
 	if p.cache != nil {
 		following.Go(func() { p.cache.Run(running) })
 	}

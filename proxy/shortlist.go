@@ -122,7 +122,7 @@ func (pt *port) measureMembers(ctx context.Context) {
 			switch {
 			case err != nil:
 				pt.shortlist.update(e, func(n *note) { n.failedAt = time.Now() })
-			case !p.stalls.anySince(began):
+			case !p.stalls.AnySince(began):
 				pt.shortlist.update(e, func(n *note) { n.probed = probed{roundTrip: roundTrip, measured: true} })
 			}
 		}

@@ -9,6 +9,8 @@ import (
 
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
+
+	"github.com/attunekv/attune/internal/transport/pauses"
 )
 
 func realSockets(t *testing.T) (near, far *net.TCPConn) {
@@ -65,7 +67,7 @@ func TestKernelTellsWhenInputHasArrived(t *testing.T) {
 		t.Fatal(err)
 	}
 	time.Sleep(10 * kernelTick)
-	s := session{port: &port{proxy: new(Proxy)}, client: conn, arrival: arrival{readSince: time.Now()}}
+	s := session{port: &port{proxy: &Proxy{stalls: pauses.NewDetector(pauses.CheckEvery, pauses.IsLate)}}, client: conn, arrival: arrival{readSince: time.Now()}}
 	if age := time.Since(s.sentAt()); age < 7*kernelTick {
 		t.Errorf("the input counts as %v old", age)
 	}
@@ -78,7 +80,7 @@ func TestKernelTellsWhenAConnectionWasOpened(t *testing.T) {
 	after := time.Now()
 	time.Sleep(10 * kernelTick)
 	user{client, t}.send("x")
-	s := session{port: &port{proxy: new(Proxy)}}
+	s := session{port: &port{proxy: &Proxy{stalls: pauses.NewDetector(pauses.CheckEvery, pauses.IsLate)}}}
 	called := time.Now()
 	s.noteWaitForStart(conn)
 	opened := s.arrival.unreadSince.Add(-time.Since(called)) // however long the call has taken

@@ -21,7 +21,7 @@ type socket interface {
 
 // lateness tracks which part of a connection's input is late.
 type lateness struct {
-	pauses  *pauses
+	pauses  *pauseCounter
 	socket  socket // nil for a session without a connection
 	noticed uint64 // the number of pauses that the other fields account for
 
@@ -36,7 +36,7 @@ type lateness struct {
 
 // noticePauses makes all present input late if the process was paused since the last call. It may be called while the
 // session waits for an engine.
-func (p *pipeline) noticePauses(now time.Time) { p.markLate(p.late.pauses.countAt(now)) }
+func (p *pipeline) noticePauses(now time.Time) { p.markLate(p.late.pauses.CountAt(now)) }
 
 // markLate implements noticePauses, given the number of pauses so far.
 func (p *pipeline) markLate(pauses uint64) {
@@ -95,7 +95,7 @@ func (p *pipeline) tooLate(i int) bool {
 
 // tooLateNow is like tooLate, but reads the clock, and so notices a pause that has ended just now.
 func (p *pipeline) tooLateNow(i int) bool {
-	p.markLate(p.late.pauses.count())
+	p.markLate(p.late.pauses.Count())
 	return p.tooLate(i)
 }
 
@@ -103,7 +103,7 @@ func (p *pipeline) tooLateNow(i int) bool {
 func (p *pipeline) timelyEnd() int {
 	for i := p.next; i < p.n; i++ {
 		if mayWrite(&p.work.batch[i]) {
-			p.markLate(p.late.pauses.count())
+			p.markLate(p.late.pauses.Count())
 			break
 		}
 	}

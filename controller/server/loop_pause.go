@@ -22,7 +22,7 @@ func (lc *loopConn) queued() (bytes int, connected bool) {
 
 // noticePauses marks the late input of all sockets, once after each pause.
 func (l *loop) noticePauses() {
-	n := l.srv.pauses.countAt(l.now)
+	n := l.srv.pauses.CountAt(l.now)
 	if n == l.pauses.Load() {
 		return
 	}

@@ -26,7 +26,7 @@ func (c slowConn) Write(b []byte) (int, error) {
 func streamsInABubble(t *testing.T, count int) (*Server, []*mux.Stream) {
 	cfg := testConfig()
 	cfg.Listen, cfg.Threads, cfg.OpTimeout, cfg.Hooks.Goroutines = nil, 2, time.Second, true
-	srv := start(t, cfg)
+	srv := startLoops(t, cfg)
 	socket := mux.NewSocket(slowConn{dialPipe(srv), 2 * time.Millisecond})
 	expect(t, socket, protocol.TrunkCommand, protocol.TrunkResponse)
 	socket.SetDeadline(time.Time{})
@@ -53,7 +53,8 @@ func TestStreamsRefuseOnlyTheFirstWritesAfterAPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv, streams := streamsInABubble(t, 3)
 		inParts, early, late := streams[0], streams[1], streams[2]
-		srv.pauses.beat.Add(-int64(time.Minute)) // as if the process had not run
+		srv.pauses.Beat()
+		time.Sleep(2 * time.Second) // without a beat, as if the process had not run
 		resumed := time.Now()
 		expect(t, inParts, "get a\r\n", "")
 		time.Sleep(3 * time.Millisecond) // the trunk delivers the rest later

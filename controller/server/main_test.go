@@ -32,6 +32,16 @@ func testConfig() config.Config {
 // start opens a server, and closes it with the test.
 func start(t testing.TB, cfg config.Config) *Server {
 	t.Helper()
+	srv := startLoops(t, cfg)
+	if err := srv.OpenListeners(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return srv
+}
+
+// startLoops is start without the listeners, and without the beats that show that the process runs.
+func startLoops(t testing.TB, cfg config.Config) *Server {
+	t.Helper()
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -56,7 +66,6 @@ func start(t testing.TB, cfg config.Config) *Server {
 	})
 	must(srv.OpenUsers(t.Context()))
 	must(srv.OpenLoops(t.Context()))
-	must(srv.OpenListeners(t.Context()))
 	return srv
 }
 

@@ -1,5 +1,5 @@
 // Package pauses judges how long a peer may be silent before it is given up, from how long live peers have been silent.
-// Its [Stopwatch] measures such a silence without the pauses of this process.
+// Its [Stopwatch] measures such a silence without the stalls of this process, and its [Detector] notices these stalls.
 package pauses
 
 import (

@@ -11,6 +11,9 @@ const (
 	maxDoublings = 5
 )
 
+// IsLate reports whether a check that is overdue by so much counts as late.
+func IsLate(overdue time.Duration) bool { return overdue >= lateCheck }
+
 // Stopwatch measures a wait for a peer. It leaves out the time by which the waiting goroutine is late, in which this process
 // may not even have sent its request. It also spaces out late checks: those of thousands of sessions would take all the CPU of
 // a process that has little, and leave none for their commands.
