@@ -34,7 +34,6 @@ func complete(root *cobra.Command) {
 			"faults": append([]string{"all", "none"}, verify.Faults()...), "workloads": verify.Workloads(),
 		},
 		"snapshot salvage": {"backend": {"pebble:///"}},
-		"simulate":         {"level": {"causal", "eventual"}},
 		"bench":            {"protocol": {"text", "meta", "binary"}, "dist": {"uniform", "zipf"}, "output": bench.Formats},
 	} {
 		cmd, _, err := root.Find(strings.Fields(name))

@@ -19,7 +19,7 @@
 // A controller without a cluster needs only package hlc besides this one. A cluster uses the following packages, each
 // of which imports only packages below it in the list:
 //
-//	sim        simulated clusters of cores, for tests and attune simulate
+//	sim        simulated clusters of cores, for tests and lab/simulate
 //	owner      read-modify-write by the owner of a key
 //	core       the state machine of a member: Commit, Step, Tick, Ready; digests, write acknowledgements
 //	spread     sending updates, and sending them again

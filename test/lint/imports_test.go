@@ -27,6 +27,7 @@ var layers = map[string][]string{
 	"replica":          {"kvadapter"},
 	"internal/servers": {"kvadapter"},
 	"lab":              {"consistency/disk"}, // it judges a cluster from outside, but damages data directories
+	"lab/simulate":     {"consistency/gossip/sim"},
 	"test":             {"lab", "replica", "kvadapter"},
 	"docs":             {"client"},
 }
@@ -41,7 +42,7 @@ var apart = []struct {
 	{[]string{"controller/server"}, "controller/sharding"},
 	{[]string{"controller/sharding"}, "controller/server"},
 	{[]string{"controller/server", "controller/shard", "controller/route", "controller/sharding", "controller/describe"}, "controller/admin"},
-	{[]string{"client", "lab", "proxy", "cluster", "protocol"}, "kvadapter"},
+	{[]string{"client", "lab/bench", "lab/history", "lab/testbed", "lab/verify", "proxy", "cluster", "protocol"}, "kvadapter"},
 }
 
 // standardOnly are the packages that import only the standard library and packages of this module.

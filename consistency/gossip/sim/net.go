@@ -1,5 +1,5 @@
 // Package sim runs clusters of cores in one goroutine, with simulated network, clocks and membership,
-// all of which follow from a seed. Tests drive a [Net]; [Simulate] is attune simulate.
+// all of which follow from a seed. Tests drive a [Net]; lab/simulate calls [Simulate].
 package sim
 
 import (

@@ -1,7 +1,6 @@
-// Package lab has the commands that test and measure: `attune verify`, `attune simulate` and `attune bench`.
+// Package lab has the commands that test and measure: `attune verify` and `attune bench`.
 //
-// It only reads flags, shows progress and writes reports. The work is done by lab/verify, by the simulation
-// in package consistency, and by lab/bench.
+// It only reads flags, shows progress and writes reports. The work is done by lab/verify and by lab/bench.
 //
 // # The path of one command
 //

@@ -1,4 +1,4 @@
-package lab
+package main
 
 import (
 	"bytes"
@@ -11,14 +11,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/cmd/attune/internal/console"
-	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/gossip/sim"
 )
 
 // simulate runs the command and returns its output.
 func simulate(t *testing.T, args ...string) (string, error) {
 	t.Helper()
-	cmd := NewSimulateCommand()
+	cmd := newCommand()
 	var out bytes.Buffer
 	cmd.SetOut(&out)
 	cmd.SetErr(io.Discard)
@@ -35,7 +34,7 @@ func TestSimulateReports(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var reports []consistency.SimReport
+	var reports []sim.Report
 	if err := json.Unmarshal([]byte(out), &reports); err != nil {
 		t.Fatal(err)
 	}
@@ -85,8 +84,8 @@ func TestSimulatePrintsATable(t *testing.T) {
 // TestSimulateTellsDisagreement: scripts depend on the exit status.
 func TestSimulateTellsDisagreement(t *testing.T) {
 	out, err := simulate(t, "--nodes", "4", "--writes", "50", "--rate", "50", "--partition", "5s", "--limit", "1ms")
-	if code := console.ExitCode(0); !errors.As(err, &code) || code != 1 {
-		t.Errorf("error %v, want exit status 1", err)
+	if !errors.Is(err, errDiverged) {
+		t.Errorf("error %v, want %v", err, errDiverged)
 	}
 	if !strings.Contains(out, "never") {
 		t.Errorf("the table does not say so:\n%s", out)

@@ -1,4 +1,4 @@
-package lab
+package main
 
 import (
 	"bytes"
@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/gossip/sim"
 )
 
 // panel is one diagram of a plot. Each axis is either logarithmic or linear.
@@ -26,7 +26,7 @@ var colours = []string{"#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#
 
 // plotSimulation draws two diagrams: the share of controllers that have a write against the time since the
 // write, and the bytes that a controller sends against the number of controllers.
-func plotSimulation(reports []consistency.SimReport) []byte {
+func plotSimulation(reports []sim.Report) []byte {
 	var b bytes.Buffer
 	fmt.Fprint(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="960" height="400" viewBox="0 0 960 400" font-family="sans-serif" font-size="12">`+"\n")
 	fmt.Fprint(&b, `<rect width="960" height="400" fill="white"/>`+"\n")
@@ -36,7 +36,7 @@ func plotSimulation(reports []consistency.SimReport) []byte {
 	return b.Bytes()
 }
 
-func plotReach(b *bytes.Buffer, reports []consistency.SimReport) {
+func plotReach(b *bytes.Buffer, reports []sim.Report) {
 	p := &panel{
 		b: b, x: 60, y: 30, w: 370, h: 310, minX: 1, maxX: 10, maxY: 1, logX: true,
 		labelX: "time since the write, ms", labelY: "share of nodes that have it",
@@ -59,20 +59,20 @@ func plotReach(b *bytes.Buffer, reports []consistency.SimReport) {
 	}
 }
 
-func plotBytes(b *bytes.Buffer, reports []consistency.SimReport) {
+func plotBytes(b *bytes.Buffer, reports []sim.Report) {
 	p := &panel{
 		b: b, x: 540, y: 30, w: 370, h: 310, minX: 1, maxX: 10, minY: 10, maxY: 100, logX: true, logY: true,
 		labelX: "nodes", labelY: "bytes a node sends per second",
 	}
 	sorted := slices.Clone(reports)
-	slices.SortFunc(sorted, func(a, c consistency.SimReport) int { return a.Nodes - c.Nodes })
+	slices.SortFunc(sorted, func(a, c sim.Report) int { return a.Nodes - c.Nodes })
 	lines := []struct {
 		name string
-		of   func(r *consistency.SimReport) float64
+		of   func(r *sim.Report) float64
 	}{
-		{"updates", func(r *consistency.SimReport) float64 { return bytesFor(r.Busy, "updates") }},
-		{"digests", func(r *consistency.SimReport) float64 { return bytesFor(r.Busy, "digests") }},
-		{"idle", func(r *consistency.SimReport) float64 { return bytesFor(r.Idle, "") }},
+		{"updates", func(r *sim.Report) float64 { return bytesFor(r.Busy, "updates") }},
+		{"digests", func(r *sim.Report) float64 { return bytesFor(r.Busy, "digests") }},
+		{"idle", func(r *sim.Report) float64 { return bytesFor(r.Idle, "") }},
 	}
 	for i := range sorted {
 		p.maxX = max(p.maxX, math.Pow(10, math.Ceil(math.Log10(float64(sorted[i].Nodes)))))
@@ -99,7 +99,7 @@ func plotBytes(b *bytes.Buffer, reports []consistency.SimReport) {
 }
 
 // bytesFor returns the bytes sent for one purpose, or for all purposes if purpose is empty.
-func bytesFor(ts []consistency.SimTraffic, purpose string) (sum float64) {
+func bytesFor(ts []sim.Traffic, purpose string) (sum float64) {
 	for _, t := range ts {
 		if purpose == "" || t.Purpose == purpose {
 			sum += t.Bytes

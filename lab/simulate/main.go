@@ -1,4 +1,5 @@
-package lab
+// Simulate shows how writes spread in a causal or eventual cluster of any size. It makes the figures of docs/design/scale.md.
+package main
 
 import (
 	"context"
@@ -18,13 +19,20 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"github.com/attunekv/attune/cmd/attune/internal/console"
-	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/gossip/sim"
 )
 
-// simulateOptions are the flags of `attune simulate`.
+var errDiverged = errors.New("the replicas did not converge within --limit")
+
+func main() {
+	if newCommand().Execute() != nil {
+		os.Exit(1)
+	}
+}
+
+// simulateOptions are the flags.
 type simulateOptions struct {
-	consistency.SimOptions
+	sim.Options
 	nodes      []int
 	level      string
 	svg        string
@@ -36,11 +44,10 @@ type simulateOptions struct {
 	reorder    shareFlag
 }
 
-// NewSimulateCommand returns `attune simulate`.
-func NewSimulateCommand() *cobra.Command {
+func newCommand() *cobra.Command {
 	o := &simulateOptions{
-		SimOptions: consistency.SimOptions{Writes: 1000, Value: 100, Delay: 20 * time.Millisecond, Seed: 1},
-		nodes:      []int{100}, level: "eventual", rate: 500,
+		Options: sim.Options{Writes: 1000, Value: 100, Delay: 20 * time.Millisecond, Seed: 1},
+		nodes:   []int{100}, level: "eventual", rate: 500,
 	}
 	cmd := &cobra.Command{
 		Use:   "simulate",
@@ -59,11 +66,12 @@ controllers that have received a write over time, and the traffic of a controlle
 of the cluster.
 
 The exit status is not 0 if the replicas did not converge within --limit.`,
-		Example: `  attune simulate --nodes 1000 --rate 500/s --delay 20ms
-  attune simulate --nodes 3,10,100,1000 --svg scale.svg
-  attune simulate --nodes 50 --loss 1% --churn 0.5/s --partition 5s --seed 7`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd) },
+		Example: `  go run ./lab/simulate --nodes 1000 --rate 500/s --delay 20ms
+  go run ./lab/simulate --nodes 3,10,100,1000 --svg scale.svg
+  go run ./lab/simulate --nodes 50 --loss 1% --churn 0.5/s --partition 5s --seed 7`,
+		Args:         cobra.NoArgs,
+		SilenceUsage: true,
+		RunE:         func(cmd *cobra.Command, _ []string) error { return o.run(cmd) },
 	}
 	f := cmd.Flags()
 	f.IntSliceVar(&o.nodes, "nodes", o.nodes, "number of controllers; several sizes comma-separated")
@@ -103,10 +111,10 @@ func (o *simulateOptions) run(cmd *cobra.Command) error {
 	if e, ok := cmd.ErrOrStderr().(*os.File); ok && term.IsTerminal(int(e.Fd())) {
 		o.Progress, clear = simulateProgress(e)
 	}
-	var reports []consistency.SimReport
+	var reports []sim.Report
 	for _, n := range o.nodes {
 		o.Nodes = n
-		r, err := consistency.Simulate(ctx, o.SimOptions)
+		r, err := sim.Simulate(ctx, o.Options)
 		clear()
 		if errors.Is(err, context.Canceled) && len(reports) > 0 {
 			break // report the cluster sizes that have finished
@@ -131,7 +139,7 @@ func (o *simulateOptions) run(cmd *cobra.Command) error {
 	}
 	for i := range reports {
 		if err == nil && !reports[i].Agreed {
-			err = console.ExitCode(1) // the reason is in the report
+			err = errDiverged
 		}
 	}
 	return err
@@ -151,22 +159,22 @@ func simulateProgress(w io.Writer) (progress func(time.Duration), clear func()) 
 }
 
 // printSimulation prints a column for each size.
-func printSimulation(w io.Writer, reports []consistency.SimReport) error {
+func printSimulation(w io.Writer, reports []sim.Report) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	row := func(name string, cell func(r *consistency.SimReport) string) {
+	row := func(name string, cell func(r *sim.Report) string) {
 		fmt.Fprintf(tw, "%s\t", name)
 		for i := range reports {
 			fmt.Fprintf(tw, "%s\t", cell(&reports[i]))
 		}
 		fmt.Fprintln(tw)
 	}
-	times := func(name string, of func(r *consistency.SimReport) consistency.SimQuantiles) {
-		row(name+", p50", func(r *consistency.SimReport) string { return shortTime(of(r).P50) })
-		row("p90", func(r *consistency.SimReport) string { return shortTime(of(r).P90) })
-		row("p99", func(r *consistency.SimReport) string { return shortTime(of(r).P99) })
-		row("max", func(r *consistency.SimReport) string { return shortTime(of(r).Max) })
+	times := func(name string, of func(r *sim.Report) sim.Quantiles) {
+		row(name+", p50", func(r *sim.Report) string { return shortTime(of(r).P50) })
+		row("p90", func(r *sim.Report) string { return shortTime(of(r).P90) })
+		row("p99", func(r *sim.Report) string { return shortTime(of(r).P99) })
+		row("max", func(r *sim.Report) string { return shortTime(of(r).Max) })
 	}
-	traffic := func(r *consistency.SimReport, of []consistency.SimTraffic, purpose string) string {
+	traffic := func(r *sim.Report, of []sim.Traffic, purpose string) string {
 		for _, t := range of {
 			if t.Purpose == purpose {
 				return shortBytes(t.Bytes)
@@ -174,10 +182,10 @@ func printSimulation(w io.Writer, reports []consistency.SimReport) error {
 		}
 		return "-"
 	}
-	row("nodes", func(r *consistency.SimReport) string { return strconv.Itoa(r.Nodes) })
-	times("write to all nodes", func(r *consistency.SimReport) consistency.SimQuantiles { return r.ToAll })
-	times("write to one node", func(r *consistency.SimReport) consistency.SimQuantiles { return r.ToEach })
-	row("sent per node and second, idle", func(r *consistency.SimReport) string {
+	row("nodes", func(r *sim.Report) string { return strconv.Itoa(r.Nodes) })
+	times("write to all nodes", func(r *sim.Report) sim.Quantiles { return r.ToAll })
+	times("write to one node", func(r *sim.Report) sim.Quantiles { return r.ToEach })
+	row("sent per node and second, idle", func(r *sim.Report) string {
 		sum := 0.0
 		for _, t := range r.Idle {
 			sum += t.Bytes
@@ -185,18 +193,18 @@ func printSimulation(w io.Writer, reports []consistency.SimReport) error {
 		return shortBytes(sum)
 	})
 	for _, purpose := range []string{"updates", "digests", "reconcile", "cut"} {
-		row("with writes: "+purpose, func(r *consistency.SimReport) string { return traffic(r, r.Busy, purpose) })
+		row("with writes: "+purpose, func(r *sim.Report) string { return traffic(r, r.Busy, purpose) })
 	}
-	row("busiest node", func(r *consistency.SimReport) string { return shortBytes(r.Busiest) })
-	row("per node and write", func(r *consistency.SimReport) string { return shortBytes(r.PerWrite) })
-	row("copies sent to a node", func(r *consistency.SimReport) string { return strconv.FormatFloat(r.Copies, 'f', 2, 64) })
-	row("retransmitted", func(r *consistency.SimReport) string { return strconv.FormatUint(r.Resent, 10) })
-	row("held back", func(r *consistency.SimReport) string { return strconv.FormatUint(r.HeldBack, 10) })
-	row("reconciled", func(r *consistency.SimReport) string { return strconv.FormatUint(r.Reconciles, 10) })
-	row("writes", func(r *consistency.SimReport) string { return strconv.Itoa(r.Writes) })
-	row("received by all nodes", func(r *consistency.SimReport) string { return strconv.Itoa(r.Complete) })
-	row("lost with their node", func(r *consistency.SimReport) string { return strconv.Itoa(r.Lost) })
-	row("converged after", func(r *consistency.SimReport) string {
+	row("busiest node", func(r *sim.Report) string { return shortBytes(r.Busiest) })
+	row("per node and write", func(r *sim.Report) string { return shortBytes(r.PerWrite) })
+	row("copies sent to a node", func(r *sim.Report) string { return strconv.FormatFloat(r.Copies, 'f', 2, 64) })
+	row("retransmitted", func(r *sim.Report) string { return strconv.FormatUint(r.Resent, 10) })
+	row("held back", func(r *sim.Report) string { return strconv.FormatUint(r.HeldBack, 10) })
+	row("reconciled", func(r *sim.Report) string { return strconv.FormatUint(r.Reconciles, 10) })
+	row("writes", func(r *sim.Report) string { return strconv.Itoa(r.Writes) })
+	row("received by all nodes", func(r *sim.Report) string { return strconv.Itoa(r.Complete) })
+	row("lost with their node", func(r *sim.Report) string { return strconv.Itoa(r.Lost) })
+	row("converged after", func(r *sim.Report) string {
 		if !r.Agreed {
 			return "never"
 		}
