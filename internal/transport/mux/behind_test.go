@@ -37,5 +37,9 @@ func TestSocketIsBehindUntilTheReadOfItsInputHasReturned(t *testing.T) {
 		expect("between two reads", false, true)
 		go s.Read(nil)
 		expect("while the next read waits", false, false)
+		conn.returns <- struct{}{}
+		expect("when input arrives between two reads", true, true)
+		go s.Read(nil)
+		expect("when the next read has taken that input", false, true)
 	})
 }

@@ -30,7 +30,7 @@ type Socket struct {
 	// phase counts the beginnings and ends of reads. While it is odd, the reader waits for the network, and so has passed on all
 	// earlier input.
 	phase atomic.Uint64
-	// inputSeen is the last phase in which isBehind has seen input.
+	// inputSeen is the phase of the last read for which isBehind has seen input.
 	inputSeen atomic.Uint64
 
 	// TLS may also write while it reads, so mu guards the rest.
@@ -60,7 +60,7 @@ func (s *Socket) Read(b []byte) (int, error) {
 func (s *Socket) isBehind(hasInput func(net.Conn) bool) bool {
 	before := s.phase.Load()
 	if hasInput(s.plain) {
-		s.inputSeen.Store(before)
+		s.inputSeen.Store(before | 1) // the read in progress, or else the next one
 		return true
 	}
 	phase := s.phase.Load()
