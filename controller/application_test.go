@@ -136,6 +136,26 @@ func TestApplicationWatchesOnlyItsKeysUntilItIsRevoked(t *testing.T) {
 	})
 }
 
+func TestLoginOfAnApplicationIsNeverStored(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		cfg.AuthFile = authFile(t, applicationUsers)
+		issuer := start(t, cfg)
+		shop, blog := issue(t, issuer, "shop"), issue(t, issuer, "blog")
+		cfg = testConfig(t)
+		cfg.AuthFile = authFile(t, applicationUsers, "anonymous")
+		direct := start(t, cfg).Addrs()[0]
+		for _, addr := range []string{direct, StartProxy(t, attuneproxy.Options{Access: accessOf(shop)}, direct)} {
+			for _, ttl := range []string{"0 0", "0 60"} {
+				dialAddr(t, addr).ask(setX(ttl, blog.User+" "+blog.Password, "")+"get x\r\n", "STORED\r\nEND\r\n")
+				dialAddr(t, addr).ask(setX(ttl, blog.User+" "+shop.Password, ""), "CLIENT_ERROR authentication failure\r\n")
+				dialAddr(t, addr).ask("get x\r\n", "END\r\n")
+			}
+		}
+	})
+}
+
 // The number of commands before the login varies where it falls in a batch.
 func TestCommandsBehindAnOptionalLoginHaveItsNamespace(t *testing.T) {
 	t.Parallel()

@@ -1,6 +1,10 @@
 package namespace
 
-import "strings"
+import (
+	"bytes"
+	"regexp"
+	"strings"
+)
 
 // userMark begins the name of an application's user.
 const userMark = "app/"
@@ -18,4 +22,12 @@ func OfUser(user string) Prefix {
 	name, _, _ = strings.Cut(name, "@")
 	p, _ := Parse(name) // empty if it is not valid
 	return p
+}
+
+// signedPassword is the form of an application's password: the time of its issue, and a signature.
+var signedPassword = regexp.MustCompile(`^\d{8}T\d{6}\.\d{3}Z-[0-9a-f]{32}$`)
+
+// IsLogin reports whether a user and a password have the form of an application's login, valid or not.
+func IsLogin(user, password []byte) bool {
+	return bytes.HasPrefix(user, []byte(userMark)) && signedPassword.Match(password)
 }
