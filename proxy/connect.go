@@ -37,7 +37,7 @@ func (s *session) connect(a *attempt) (reused bool, err error) {
 		}
 		r.use(l)
 	}
-	r.link.wait = wait{ctx: s.ctx, attempt: *a}
+	r.link.wait = wait{ctx: s.ctx, attempt: *a, mayBeSlow: s.round.hasStats}
 	if needsGreeting {
 		err = s.greet()
 	}

@@ -74,6 +74,16 @@ func TestSlowReadGoesElsewhere(t *testing.T) {
 	})
 }
 
+// stats explain waits for the controller's peers, just when one of them hangs.
+func TestSlowStatsMoveNoPort(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		s.a.answer("stats", "")
+		s.connect().send("stats explain k\r\n")
+		time.Sleep(2 * time.Second)
+		s.expectCurrent(s.a)
+	})
+}
+
 func TestKeyThatFailsEverywhereHarmsNoOther(t *testing.T) {
 	play(t, nil, func(s *stage) {
 		for _, f := range []*fake{s.a, s.b} {

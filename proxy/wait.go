@@ -29,6 +29,7 @@ type wait struct {
 	ctx        context.Context // that of the session
 	attempt    attempt
 	isGreeting bool // no write has been sent yet
+	mayBeSlow  bool // a slow response says nothing about the controller
 }
 
 // part is a packet of a response, or a line with its data block.
@@ -98,6 +99,9 @@ func (l *link) stopsWaiting(waited time.Duration, now time.Time) error {
 		waited = min(waited, l.to.lastWriteWithoutReceipt.age(now))
 	}
 	err := a.StopsWaiting(waited, now)
+	if l.wait.mayBeSlow && errors.Is(err, retry.ErrSlow) {
+		return nil
+	}
 	if err != nil || a.Kind == retry.Reads {
 		return err
 	}
