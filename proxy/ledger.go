@@ -1,12 +1,15 @@
 package proxy
 
 import (
+	"cmp"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/proxy/debtfile"
 )
 
@@ -100,15 +103,38 @@ func newLedger(pt *port, dir *debtfile.Dir) *ledger {
 	}
 	l := &ledger{port: pt, dir: dir, wanted: make(chan struct{}, 1), accounts: make(map[string]*account)}
 	for _, f := range dir.Found {
-		if f.Listen != pt.name() {
-			continue
-		}
-		l.accounts[f.User] = &account{window: window{file: f}}
-		if f.User != "" {
+		switch {
+		case f.Listen != pt.name():
+		case f.User == l.ownFile(), f.User == "": // the latter also after an application has moved from its port to a login
+			l.accounts[""] = &account{window: window{file: f}}
+		case strings.HasPrefix(f.User, ownMark):
+			pt.log.Warn("the old values of failed writes stay until the proxy has the login of their application again", zap.String("file", f.Path))
+		default:
+			l.accounts[f.User] = &account{window: window{file: f}}
 			pt.log.Info("the old values of failed writes are removed at the next login of their user", zap.String("user", f.User))
 		}
 	}
 	return l
+}
+
+// ownMark precedes the application of the proxy itself, in place of the user of a file. No user's name has a colon.
+const ownMark = ":"
+
+// ownFile returns the user of the file for the clients without a login of their own. It names the application of the proxy, if any,
+// so that a proxy of another application does not remove its own keys for these debts.
+func (l *ledger) ownFile() (user string) {
+	if application := namespace.OfUser(l.port.proxy.o.Access.User); application != "" {
+		return ownMark + application.Name()
+	}
+	return ""
+}
+
+// debtorOf returns the user whose debts a file has, which is empty for the clients without a login of their own.
+func debtorOf(f *debtfile.File) (user string) {
+	if strings.HasPrefix(f.User, ownMark) {
+		return ""
+	}
+	return f.User
 }
 
 // warnOfUnusedFiles logs the files whose debts no port pays.
@@ -161,7 +187,7 @@ func (l *ledger) add(as login, d queued) *pass {
 
 func (l *ledger) accountLocked(user string) *account {
 	if l.accounts[user] == nil {
-		l.accounts[user] = &account{window: window{file: l.dir.New(debtfile.Owner{Listen: l.port.name(), User: user})}}
+		l.accounts[user] = &account{window: window{file: l.dir.New(debtfile.Owner{Listen: l.port.name(), User: cmp.Or(user, l.ownFile())})}}
 	}
 	return l.accounts[user]
 }

@@ -130,7 +130,7 @@ func (l *ledger) load(w *window, payer login) {
 
 // compact replaces the file by the debts in memory, if these are all that are left, and if that is worth it.
 func (l *ledger) compact(w *window, isExact bool) {
-	left := l.port.debts.countOf(w.file.User)
+	left := l.port.debts.countOf(debtorOf(w.file))
 	isPaid := left == 0 && w.file.Size() > 0
 	hasEnded := isExact && w.records > left
 	isDue := w.isStale || isPaid || hasEnded || w.records > 2*left+compactionSlack
@@ -139,7 +139,7 @@ func (l *ledger) compact(w *window, isExact bool) {
 		return
 	}
 	var records []debtfile.Record
-	for _, d := range l.port.debts.of(w.file.User) {
+	for _, d := range l.port.debts.of(debtorOf(w.file)) {
 		records = append(records, d.record())
 	}
 	err := w.file.Replace(records)

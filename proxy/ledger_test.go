@@ -17,7 +17,8 @@ type stored struct {
 	*stage
 	path   string
 	memory int64
-	limit  int64 // of the files
+	limit  int64  // of the files
+	user   string // of the proxy
 }
 
 // window100 is the Options.Memory for 100 debts with keys like those of deleteMany.
@@ -44,6 +45,9 @@ func (s *stored) startAgain() {
 	addr := s.addr
 	s.start(func(o *Options) {
 		o.Debts, o.Memory = dir, s.memory
+		if s.user != "" {
+			o.Access.User, o.Access.Password = s.user, "secret"
+		}
 		o.Ports[0].Listeners[0], err = o.Net.Listen(addr)
 		if err != nil {
 			s.t.Fatal(err)
@@ -96,6 +100,25 @@ func TestDebtOutlastsACrashWithItsTimes(t *testing.T) {
 			s.connect().ask("get k\r\n", serverError(failure.OldValue))
 			s.expectRemoval(written, c.evict, c.removed)
 			s.expectMetrics("attune_proxy_removal_file_bytes 0")
+		})
+	}
+}
+
+func TestProxyPaysNoDebtOfAnotherApplication(t *testing.T) {
+	for _, c := range []struct {
+		before, after string
+		paid          int
+	}{{"app/shop", "app/shop", 1}, {"", "app/shop", 1}, {"app/shop", "app/blog", 0}} {
+		playStored(t, 4<<20, 1<<20, func(s *stored) {
+			s.user = c.before
+			s.crash()
+			s.connect().send("delete k\r\n")
+			time.Sleep(5 * time.Second) // until it has failed
+			s.user = c.after
+			s.crash()
+			if owed := s.proxy.ports[0].debts.count.Load(); owed != int64(c.paid) {
+				t.Errorf("%+v: the proxy owes %d removals", c, owed)
+			}
 		})
 	}
 }
