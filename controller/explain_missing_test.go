@@ -32,6 +32,7 @@ func TestExplainSaysWhyAndWhenAKeyWasRemoved(t *testing.T) {
 				c.ask("set deleted 0 0 1\r\nv\r\nset expired 0 1 1\r\nv\r\nset p:flushed 0 0 1\r\nv\r\n", strings.Repeat("STORED\r\n", 3))
 				time.Sleep(time.Second)
 				c.ask("delete deleted\r\nflush_prefix p:\r\nset brief 0 0 1\r\nv\r\ndelete brief\r\n", "DELETED\r\nOK\r\nSTORED\r\nDELETED\r\n")
+				c.ask("set past 0 -1 1\r\nv\r\n", "STORED\r\n")
 				// At first the entries are still there, and later only the records.
 				for _, step := range []struct {
 					wait time.Duration
@@ -40,7 +41,7 @@ func TestExplainSaysWhyAndWhenAKeyWasRemoved(t *testing.T) {
 					time.Sleep(step.wait)
 					for _, n := range nodes {
 						c := dial(t, n)
-						for key, cause := range map[string]string{"deleted": "deleted", "brief": "deleted", "expired": "expired", "p:flushed": "flushed"} {
+						for key, cause := range map[string]string{"deleted": "deleted", "brief": "deleted", "expired": "expired", "past": "(expired|deleted)", "p:flushed": "flushed"} {
 							c.wantWhy(key, "^"+cause+" "+step.age+" ago")
 						}
 						c.wantWhy("never", `^no record: it was never stored, or it was removed more than \w+s ago$`)

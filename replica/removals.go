@@ -70,7 +70,7 @@ func (r *Replica) rememberDeath(s *index.Segment, e *index.Entry, text []byte, a
 	} else if r.Index.Rules.Hides(s, e, text) {
 		at = index.TimeOf(r.Index.PrefixFloor(text))
 	} else if e.Bare() || r.Index.Expired(e, r.Index.Now()) {
-		cause, at = index.Expired, e.Expires()
+		cause, at = index.Expired, max(e.Expires(), index.TimeOf(e.Version())) // it may have been stored with a time in the past
 	}
 	r.Index.Remember(s, e.Hash(), cause, at)
 }

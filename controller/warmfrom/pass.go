@@ -106,6 +106,11 @@ func (o *Fleet) PassesPort(port namespace.Prefix) bool {
 	return o != nil && o.Passes() && covers(o.fleet.Namespace, port)
 }
 
+// Covers reports whether the old servers may have a key. o may be nil.
+func (o *Fleet) Covers(key []byte) bool {
+	return o != nil && !o.waits && o.fleet.Namespace.Contains(key)
+}
+
 // covers reports whether all keys of a port belong to the namespace of a move.
 func covers(move, port namespace.Prefix) bool { return move == "" || move == port }
 
