@@ -306,3 +306,14 @@ func TestLoginsThatKeepFailingAreReported(t *testing.T) {
 		wantReport(false)
 	})
 }
+
+func TestApplicationCountsOnlyItsOwnSizes(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		cfg.AuthFile = authFile(t, applicationUsers)
+		n := start(t, cfg)
+		dial(t, n).as(issue(t, n, "shop")).ask("set k 0 0 1\r\nv\r\nstats sizes\r\n", "STORED\r\nSTAT 32 1\r\nEND\r\n")
+		dial(t, n).as(issue(t, n, "blog")).ask("stats sizes\r\n", "END\r\n")
+	})
+}
