@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // GossipKeys encrypt gossip: the first of Keys encrypts, and all of them decrypt. Without
@@ -86,7 +88,7 @@ func (g *gossipKeys) set(k GossipKeys) {
 	was := g.current
 	g.current = k
 	if was.AcceptPlain != k.AcceptPlain || was.SendPlain != k.SendPlain || g.ring == nil || len(k.Keys) == 0 {
-		signal(g.changed)
+		sleep.Wake(g.changed)
 		return
 	}
 	for _, key := range k.Keys {

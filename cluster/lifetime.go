@@ -38,11 +38,3 @@ func (l *lifetime) end() {
 	defer l.mu.Unlock()
 	l.cancel()
 }
-
-// signal sends on a channel of capacity 1 without blocking. It does nothing if a signal is already pending.
-func signal(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}

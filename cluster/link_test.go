@@ -13,6 +13,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )
@@ -183,10 +184,7 @@ func TestSlowLogDelaysNoControl(t *testing.T) {
 		a, b := pair(t)
 		stuck, entered := make(chan struct{}), make(chan struct{}, 1)
 		b.Handle(testKind, func(uint64, []byte) {
-			select {
-			case entered <- struct{}{}:
-			default:
-			}
+			sleep.Wake(entered)
 			<-stuck
 		})
 		defer close(stuck) // before b is closed

@@ -90,6 +90,6 @@ func (m *members) noteBroken(id uint64) {
 	defer m.mu.Unlock()
 	if r := m.byID[id]; r != nil {
 		r.brokenAt = time.Now()
-		signal(m.lost)
+		sleep.Wake(m.lost)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/access/namespace"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // If a write fails that was to discard the value of its key, the port owes the removal of that value. This file has these debts in memory,
@@ -84,10 +85,7 @@ func (all *debts) add(as login, d debt) bool {
 	d.cutoffs = cutoffs{later(earlier.before, d.before), later(earlier.lastingBefore, d.lastingBefore)}
 	d.isEvictable = earlier.isEvictable
 	all.byLogin[as][d.key] = d.terms
-	select {
-	case all.added <- struct{}{}:
-	default:
-	}
+	sleep.Wake(all.added)
 	return true
 }
 

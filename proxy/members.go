@@ -38,14 +38,6 @@ func (e endpoint) server() address.Address {
 	return at
 }
 
-// signal wakes the goroutine that receives from a channel with the capacity 1.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // learn keeps the roster up to date until ctx ends.
 func (pt *port) learn(ctx context.Context) {
 	for isFailing := false; ; {
@@ -74,8 +66,8 @@ func (pt *port) learn(ctx context.Context) {
 
 func (pt *port) setRoster(r *roster) {
 	pt.roster.Store(r)
-	signal(pt.mustRelist)
-	signal(pt.mustStore)
+	sleep.Wake(pt.mustRelist)
+	sleep.Wake(pt.mustStore)
 }
 
 // needsLearningLocked reports whether learn has something to do.

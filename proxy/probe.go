@@ -54,7 +54,7 @@ func (p probed) isWithin(margins int, shortest time.Duration) bool {
 }
 
 // probeSoon asks for a probe.
-func (c *controller) probeSoon() { signal(c.recheck) }
+func (c *controller) probeSoon() { sleep.Wake(c.recheck) }
 
 // probe opens a connection now and then, as for a new client, until ctx ends. The standing connection cannot tell whether that
 // works, as it outlasts a change of the password or the CA.

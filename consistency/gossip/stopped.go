@@ -8,6 +8,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/roster"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	peerwire "github.com/attunekv/attune/internal/transport/wire"
 )
 
@@ -33,7 +34,7 @@ func (e *Engine) learnStops(_ uint64, body []byte) {
 	defer e.membership.mu.Unlock()
 	for _, m := range parseStops(body, e.clock.Mono()) {
 		if e.membership.roster.AddStop(m) {
-			wake(e.changed)
+			sleep.Wake(e.changed)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/ordered/relay"
 	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // A frame of at most smallFrame bytes, such as a heartbeat or a vote, does not wait behind values.
@@ -118,10 +119,7 @@ func (l *loop) wakeAndUnlock() {
 }
 
 func (l *loop) signal() {
-	select {
-	case l.wake <- struct{}{}:
-	default: // a wakeup is already pending
-	}
+	sleep.Wake(l.wake)
 }
 
 // take swaps in, which must be empty, with the queued input.

@@ -19,6 +19,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/test/attunetest"
@@ -42,10 +43,7 @@ var _ repair.Progress = (*peer)(nil)
 func (p *peer) Begun() uint64 { return p.position.Load() }
 
 func (p *peer) Behind(position uint64, _ attune.Key, _ attune.Version) bool {
-	select {
-	case p.asked <- struct{}{}:
-	default:
-	}
+	sleep.Wake(p.asked)
 	return p.position.Load() < position
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/access/namespace"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/replica/policy"
 )
@@ -135,10 +136,7 @@ func (l *Log) publish(stream protocol.Streams, key []byte, appendRest func([]byt
 			w.skipped++
 		default:
 			w.lines = append(w.lines, l.line...)
-			select {
-			case w.ready <- struct{}{}:
-			default:
-			}
+			sleep.Wake(w.ready)
 		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // A driver does the I/O of a worker's streams.
@@ -122,10 +124,7 @@ func (r *netRun) read(s *stream, c net.Conn, wake chan<- struct{}) {
 			}
 		}
 		r.mu.Unlock()
-		select {
-		case wake <- struct{}{}:
-		default:
-		}
+		sleep.Wake(wake)
 		if err != nil {
 			r.drop(s, err)
 			return

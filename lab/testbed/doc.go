@@ -6,5 +6,5 @@
 // processes are killed when this process ends, however that happens. Errors of a process, such
 // as a panic or an unexpected exit, are returned by [Cluster.Close].
 //
-// It imports only the standard library, so that tests of any package can use it.
+// It imports only the standard library and package sleep, so that tests of any package can use it.
 package testbed

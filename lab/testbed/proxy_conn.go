@@ -300,7 +300,7 @@ func (q *queue) put(b []byte, due time.Time, late bool) {
 	q.seq++
 	q.bytes += len(b)
 	heap.Push(&q.frames, timed{b, due, q.seq})
-	wake(q.filled)
+	sleep.Wake(q.filled)
 }
 
 // end makes take return false once no frame is left.
@@ -308,7 +308,7 @@ func (q *queue) end() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.ended = true
-	wake(q.filled)
+	sleep.Wake(q.filled)
 }
 
 // awaitCapacity waits until fewer than maxQueued bytes are queued. It returns false if gone is closed first.
@@ -340,7 +340,7 @@ func (q *queue) take(gone <-chan struct{}) ([]byte, bool) {
 				f := heap.Pop(&q.frames).(timed)
 				q.bytes -= len(f.b)
 				q.mu.Unlock()
-				wake(q.taken)
+				sleep.Wake(q.taken)
 				return f.b, true
 			}
 		} else if q.ended {
@@ -357,13 +357,6 @@ func (q *queue) take(gone <-chan struct{}) ([]byte, bool) {
 			return nil, false
 		}
 		t.Stop()
-	}
-}
-
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"sync/atomic"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
 )
@@ -151,7 +152,7 @@ func (p *Policy) beginRound(now uint64) {
 	u.evicted.Store(u.evicts.Swap(false))
 	u.unsaved.Store(true)
 	if u.rounds.Load()%saveRounds == 0 {
-		wake(u.outdated)
+		sleep.Wake(u.outdated)
 	}
 	p.CheckFull()
 }
@@ -164,7 +165,7 @@ func (p *Policy) CheckFull() {
 	case percent < 50 || !p.Evicts():
 		u.nearlyFull.Store(false)
 	case percent >= 75 && u.nearlyFull.CompareAndSwap(false, true):
-		wake(u.filled)
+		sleep.Wake(u.filled)
 	}
 }
 

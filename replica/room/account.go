@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/replica/index"
 )
 
@@ -254,10 +255,7 @@ func (a *Account) Overfull() <-chan struct{} { return a.bound.exceeded }
 // checkOverfull signals Overfull. A small excess is usual, as an eviction follows the write that needs it.
 func (a *Account) checkOverfull() {
 	if bound := a.bound.bytes.Load(); bound > 0 && a.index.BackendBytes() > bound+bound/256 {
-		select {
-		case a.bound.exceeded <- struct{}{}:
-		default:
-		}
+		sleep.Wake(a.bound.exceeded)
 	}
 }
 

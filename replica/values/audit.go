@@ -155,7 +155,7 @@ func (a *auditor) poll(ctx context.Context, maxAge time.Duration) {
 	a.next.evicted = a.next.evicted || evicted
 	a.next.routine = a.next.routine || now.missingReads > a.seen.missingReads
 	a.seen, a.down = now, down
-	wake(a.wakeup)
+	sleep.Wake(a.wakeup)
 }
 
 // sample probes for some random records that the servers should have.
@@ -196,7 +196,7 @@ func (a *auditor) requestListing() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.next.listing = true
-	wake(a.wakeup)
+	sleep.Wake(a.wakeup)
 }
 
 // whyUnlisted returns why the servers could not list their keys the last time, or nil.
@@ -301,7 +301,7 @@ func (a *auditor) end(ctx context.Context, failed error) {
 // lowerBound makes the replicas evict, because the servers had no room for missing bytes.
 func (a *auditor) lowerBound(missing int64) {
 	st := a.st
-	wake(st.overflowed)
+	sleep.Wake(st.overflowed)
 	if st.cleaner.makesRoom() {
 		return
 	}

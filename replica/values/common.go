@@ -161,14 +161,6 @@ func notNil(v []byte) []byte {
 	return v
 }
 
-// wake signals c without blocking.
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 func (st *common) Load(h attune.KeyHash) (text []byte, rec kvadapter.Record) {
 	if loader, ok := st.backend.(kvadapter.Loader); ok {
 		text, rec, _ = loader.Load(h, nil)

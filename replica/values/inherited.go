@@ -34,7 +34,7 @@ func (st *servers) awaitInheritedRoom(ctx context.Context) {
 		if own == 0 || excess <= 0 {
 			return
 		}
-		wake(st.needsRoom)
+		sleep.Wake(st.needsRoom)
 		if excess <= capacity/inheritedTolerance {
 			return
 		}

@@ -220,7 +220,7 @@ func (m *Missing) audited(reset bool) {
 	if reset {
 		m.hurry.Store(true)
 	}
-	wake(m.wakeup)
+	sleep.Wake(m.wakeup)
 }
 
 // Wait returns after an audit, a pause, or the end of ctx. hurry reports that a server was reset since the last call.

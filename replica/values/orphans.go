@@ -123,14 +123,14 @@ func (c *cleaner) stored(w *kvadapter.Write) {
 // count counts an orphaned record that is left to a sweep of cache servers.
 func (c *cleaner) count() {
 	if c.orphans.Add(1) >= max(minOrphans, c.index.Items()/orphanShare) {
-		wake(c.orphaned)
+		sleep.Wake(c.orphaned)
 	}
 }
 
 // sweepNow begins a sweep of cache servers without a pause.
 func (c *cleaner) sweepNow() {
 	c.roomAt.Store(forever)
-	wake(c.urgent)
+	sleep.Wake(c.urgent)
 }
 
 // makesRoom reports whether the sweep of sweepNow is running, or has just ended.
@@ -138,8 +138,8 @@ func (c *cleaner) makesRoom() bool { return c.index.Now() < c.roomAt.Load() }
 
 // backendFull notes that the backend has rejected or evicted a record for lack of space.
 func (c *cleaner) backendFull() {
-	wake(c.filled)
-	wake(c.orphaned)
+	sleep.Wake(c.filled)
+	sleep.Wake(c.orphaned)
 }
 
 // runDurable implements [Store.Reclaim].
@@ -199,7 +199,7 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 		}
 		switch {
 		case errors.Is(err, errSaving):
-			wake(c.urgent)
+			sleep.Wake(c.urgent)
 			sleep.For(ctx, time.Second)
 			continue
 		case n > 0:

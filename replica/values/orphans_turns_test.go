@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/test/fakestore"
 )
@@ -36,7 +37,7 @@ func TestShardsSweepInTurns(t *testing.T) {
 			st, _ := open(t, Options{Backend: backend, SweepTurns: turns})
 			c := &st.(*servers).cleaner
 			cleaners = append(cleaners, c)
-			wake(c.orphaned)
+			sleep.Wake(c.orphaned)
 			running.Go(func() { c.runExpirer(ctx) })
 			synctest.Wait()
 		}

@@ -55,7 +55,7 @@ func (k *renewer) enqueue(to *index.KeySet, key attune.Key) {
 	if !to.Add(key) { // another goroutine has taken the room
 		k.dropped.Add(1)
 	}
-	wake(k.wakeup)
+	sleep.Wake(k.wakeup)
 }
 
 // isFull reports whether a set has its limit. Once all sets together have twice that, it has only its server's share.
@@ -85,7 +85,7 @@ func (k *renewer) run(ctx context.Context) {
 			if r.len() == 0 {
 				continue
 			}
-			wake(k.wakeup) // to look again, as a sender may leave some
+			sleep.Wake(k.wakeup) // to look again, as a sender may leave some
 			if !r.sending.Swap(true) {
 				senders.Go(func() { k.sendDue(ctx, r) })
 			}

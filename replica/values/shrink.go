@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -53,7 +54,7 @@ func (d *droppedKeys) add(h attune.KeyHash) bool {
 		return false
 	}
 	d.hashes = append(d.hashes, h)
-	wake(d.added)
+	sleep.Wake(d.added)
 	return true
 }
 

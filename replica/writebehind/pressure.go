@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/internal/resource/budget"
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // level is a number of queued bytes, in eighths of the capacity.
@@ -163,10 +164,7 @@ func (p *pressure) Relieved() <-chan struct{} { return p.relieved }
 func (p *pressure) noteProgress() {
 	if p.seenSlow.Load() && !p.isSlow() {
 		p.seenSlow.Store(false)
-		select {
-		case p.relieved <- struct{}{}:
-		default:
-		}
+		sleep.Wake(p.relieved)
 	}
 }
 

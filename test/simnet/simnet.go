@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 const (
@@ -117,10 +119,10 @@ func (n *Net) recordLocked(sent []byte) {
 
 func (n *Net) wakeStreamsLocked() {
 	for _, s := range n.streams {
-		signal(s.readable)
-		signal(s.writable) // its peer may have died behind a cut
-		signal(s.peer.readable)
-		signal(s.peer.writable)
+		sleep.Wake(s.readable)
+		sleep.Wake(s.writable) // its peer may have died behind a cut
+		sleep.Wake(s.peer.readable)
+		sleep.Wake(s.peer.writable)
 	}
 }
 
@@ -144,11 +146,4 @@ func (n *Net) delayLocked(from, to *Host) time.Duration {
 // losesLocked draws whether a packet is lost.
 func (n *Net) losesLocked(from, to *Host) bool {
 	return n.loss > 0 && !from.client && !to.client && n.rand.Float64() < n.loss
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -9,6 +9,8 @@ import (
 	"os"
 	"syscall"
 	"time"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // window is how many bytes a stream holds that its reader has not taken.
@@ -49,8 +51,8 @@ func (s *stream) endedLocked() bool {
 
 func (s *stream) breakLocked() {
 	s.broken = true
-	signal(s.readable)
-	signal(s.writable)
+	sleep.Wake(s.readable)
+	sleep.Wake(s.writable)
 }
 
 // waitLocked releases the mutex until there is a signal, or until a time unless that is zero.
@@ -124,7 +126,7 @@ func (s *stream) takeLocked(b []byte) (taken int, err error) {
 		s.in = nil
 	}
 	s.queued -= taken
-	signal(s.peer.writable)
+	sleep.Wake(s.peer.writable)
 	return taken, nil
 }
 
@@ -172,7 +174,7 @@ func (s *stream) sendLocked(data []byte) {
 	to.in = append(to.in, segment{arrives, data})
 	to.queued += len(data)
 	if len(to.in) == 1 {
-		signal(to.readable)
+		sleep.Wake(to.readable)
 	}
 }
 
@@ -192,9 +194,9 @@ func (s *stream) closeLocked() {
 		s.peer.in, s.peer.queued = nil, 0
 	}
 	s.sendLocked(nil)
-	signal(s.readable)
-	signal(s.writable)
-	signal(s.peer.writable)
+	sleep.Wake(s.readable)
+	sleep.Wake(s.writable)
+	sleep.Wake(s.peer.writable)
 }
 
 // CloseWrite sends the end of the stream. Reads go on.
@@ -225,7 +227,7 @@ func (s *stream) SetReadDeadline(t time.Time) error {
 	s.host.net.mu.Lock()
 	defer s.host.net.mu.Unlock()
 	s.readDeadline = t
-	signal(s.readable)
+	sleep.Wake(s.readable)
 	return nil
 }
 
@@ -233,7 +235,7 @@ func (s *stream) SetWriteDeadline(t time.Time) error {
 	s.host.net.mu.Lock()
 	defer s.host.net.mu.Unlock()
 	s.writeDeadline = t
-	signal(s.writable)
+	sleep.Wake(s.writable)
 	return nil
 }
 

@@ -23,6 +23,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/wire"
 )
 
@@ -196,10 +197,7 @@ func (t *Table) Woken() <-chan struct{} { return t.wake }
 
 // Wake signals the channel that Woken returns.
 func (t *Table) Wake() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	sleep.Wake(t.wake)
 }
 
 // Flush ends the rounds that have timed out, and begins a round with each peer that waiting reads need and that has

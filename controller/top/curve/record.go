@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/wire"
 )
 
@@ -136,16 +137,9 @@ func (r *Recorder) Record(keyspace string, a *Access) {
 	}
 	r.accesses = appendAccess(r.accesses, keyspace, a)
 	if before == 0 {
-		signal(r.Begun)
+		sleep.Wake(r.Begun)
 	} else if before < dueBytes && len(r.accesses) >= dueBytes {
-		signal(r.Due)
-	}
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+		sleep.Wake(r.Due)
 	}
 }
 

@@ -1,4 +1,4 @@
-// Package sleep waits for a time, but not beyond the end of a context.
+// Package sleep lets a goroutine wait for a time, and wakes one that waits for a channel.
 package sleep
 
 import (
@@ -15,4 +15,13 @@ func For(ctx context.Context, d time.Duration) bool {
 		}
 	}
 	return ctx.Err() == nil
+}
+
+// Wake wakes the goroutine that receives from c, and never blocks. If c has a capacity of 1, a wake-up stays pending while that
+// goroutine is busy, and further ones are merged with it.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }

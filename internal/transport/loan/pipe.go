@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io"
 	"sync"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // A pipe sends by itself from flushAt queued bytes on, is congested from congestedAt on, and ends at brokenAt.
@@ -69,10 +71,7 @@ func (p *Pipe) Queue(m *Message) {
 
 // Flush has the queued messages sent.
 func (p *Pipe) Flush() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	sleep.Wake(p.wake)
 }
 
 // Run carries the messages over conn until the pipe ends, closes conn, and returns the cause. It gives handle each message that

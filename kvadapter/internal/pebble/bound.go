@@ -9,6 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/dustin/go-humanize"
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 // A store with the option size keeps its files within that limit. The replica evicts items at Capacity, but their
@@ -154,10 +156,7 @@ func (s *Store) awaitSize(ctx context.Context, bytes int64) error {
 }
 
 func (b *pebbleBound) wakeUp() {
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	sleep.Wake(b.wake)
 }
 
 // keepSize compacts while the tables are above the soft mark, until Close.
