@@ -7,6 +7,7 @@ import (
 	"net"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/protocol"
 )
@@ -14,12 +15,15 @@ import (
 // A proxy learns the other controllers from one of them: see docs/design/proxy.md.
 
 // portID returns [protocol.Announcement.ID]. It is 0 if clusterHash is, as this controller then belongs to no cluster.
-func portID(clusterHash, portHash uint64) uint64 {
+func (n *Node) portID(clusterHash, portHash uint64) uint64 {
 	if clusterHash == 0 {
 		return 0
 	}
 	h := fnv.New64a()
 	h.Write(binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, clusterHash), portHash))
+	if n.env.Config.Level == consistency.Sequential { // it may share a cluster with linearizable controllers, but serves old values
+		h.Write([]byte{1})
+	}
 	return max(1, h.Sum64())
 }
 
@@ -40,7 +44,7 @@ func (n *Node) listMembers(r server.Inspection) {
 		return
 	}
 	all, version := n.discovery.named(c)
-	list := protocol.MemberList{ID: portID(c.Hash(), r.PortHash()), Version: version}
+	list := protocol.MemberList{ID: n.portID(c.Hash(), r.PortHash()), Version: version}
 	_, secure := r.Client()
 	for _, s := range all.of(portKind{secure: secure, scope: r.PortScope()}) {
 		m := protocol.Member{Address: net.JoinHostPort(s.Host, s.Port), IP: cmp.Or(s.IP, s.Host)}

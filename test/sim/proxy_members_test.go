@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/proxy"
@@ -187,6 +188,23 @@ func TestSimProxyPrefersTheListedControllers(t *testing.T) {
 		w.awaitHealthy()
 		time.Sleep(40 * time.Second)
 		p.serves(listed...)
+	})
+}
+
+// A sequential controller serves old values just when the linearizable ones are not ready.
+func TestSimProxyKeepsToTheLevelOfItsController(t *testing.T) {
+	oneSequential := func(c *controller.Config) {
+		if c.Name == "n3" {
+			c.Level = consistency.Sequential
+		}
+	}
+	everyLevel(t, linearizableOnly, shape{controllers: 3, durable: true, tune: oneSequential}, func(w *world) {
+		for range 12 {
+			p := w.startLearner(addrsOf(w.n(1))...)
+			time.Sleep(5 * time.Second)
+			p.serves(w.n(1), w.n(2))
+			p.stop()
+		}
 	})
 }
 
