@@ -36,7 +36,7 @@ func (a *Server) handleWeb(mux *http.ServeMux) {
 	mux.HandleFunc("GET /api/cluster", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
 		web.Answer(w, r, a.peers.view())
 	}))
-	mux.HandleFunc("GET /api/applications", a.whileOpen(a.serveApplications))
+	mux.HandleFunc("GET /api/applications", a.private(a.whileOpen(a.serveApplications)))
 	mux.HandleFunc("GET /api/health", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
 		web.Answer(w, r, encode(health.Judge(&a.c.Survey(r.Context(), health.Needs).Cluster)))
 	}))

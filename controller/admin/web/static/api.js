@@ -53,10 +53,10 @@ function lock(why) {
 }
 
 // getPrivate is get for what has keys. It returns undefined if the token was refused, or has been forgotten meanwhile.
-export async function getPrivate(path) {
+export async function getPrivate(path, timeout) {
   const sent = token;
   try {
-    const result = await get(path, { token: sent });
+    const result = await get(path, { token: sent, timeout });
     return sent === token ? result : undefined;
   } catch (error) {
     if (error.status === 403) {

@@ -1,5 +1,5 @@
-// The applications and their proxies, as the proxies have reported them. The section is hidden without any.
-import { get } from "./api.js";
+// The applications and their proxies, as the proxies have reported them. The section is hidden without any, and while the page lacks the token.
+import { access, getPrivate, locked } from "./api.js";
 import { byId, column, marked, numbers, table, update } from "./dom.js";
 import { bytes, count, counted, duration, latency, percent } from "./format.js";
 
@@ -47,10 +47,13 @@ function draw({ applications, proxies, unlisted_proxies: unlisted = 0 }) {
 
 export async function refreshApplications() {
   try {
-    draw(await get("api/applications", { timeout: 5000 }));
+    const reported = locked() ? undefined : await getPrivate("api/applications", 5000);
+    draw(reported ?? { applications: [], proxies: [] });
     byId("applications-problem").hidden = true;
   } catch (error) {
     update("applications-problem", `These figures are old: ${error.message}`);
     byId("applications-problem").hidden = false;
   }
 }
+
+access.addEventListener("change", refreshApplications);
