@@ -176,7 +176,7 @@ func TestApplicationLearnsNothingOfAnother(t *testing.T) {
 	})
 }
 
-func TestOnlyFailingLoginsOfRealApplicationsAreAWarning(t *testing.T) {
+func TestWarningOfFailingLoginsNamesOnlyRealApplications(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		cfg := testConfig(t)
@@ -193,7 +193,7 @@ func TestOnlyFailingLoginsOfRealApplicationsAreAWarning(t *testing.T) {
 				dial(t, n).ask(wrong, "CLIENT_ERROR authentication failure\r\n")
 			}
 		}
-		if got, want := fmt.Sprint(n.server.FailingLogins()), "map[app/mistyped:[127.0.0.1] app/revoked:[127.0.0.1]]"; got != want {
+		if got, want := fmt.Sprint(n.server.FailingLogins()), "map[app/*:[127.0.0.1] app/mistyped:[127.0.0.1] app/revoked:[127.0.0.1]]"; got != want {
 			t.Errorf("the failing logins are %s, want %s", got, want)
 		}
 	})

@@ -162,14 +162,20 @@ func (s *signedNames) has(name namespace.Prefix) bool {
 	return s.names[name]
 }
 
-// Existing is like [Users.Known], but returns "" for the name of an application unless [Users.Application] has seen a genuine signature
+// unverified stands for the applications that are not known to exist.
+const unverified = "app/*"
+
+// Existing is like [Users.Known], but returns app/* for the name of an application unless [Users.Application] has seen a genuine signature
 // for it. So its result is no name that a client has made up.
 func (u *Users) Existing(name []byte) string {
-	listed := u.Listed(name)
-	if in := namespace.OfUser(string(name)); listed == "" && u.signed.has(in) {
+	listed, in := u.Listed(name), namespace.OfUser(string(name))
+	switch {
+	case listed != "" || in == "":
+		return listed
+	case u.signed.has(in):
 		return in.User()
 	}
-	return listed
+	return unverified
 }
 
 // IssuedAt returns when the password of an application was issued, or the zero time for any other user.
