@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune/internal/transport/mux"
 	"github.com/attunekv/attune/protocol"
 	attuneproxy "github.com/attunekv/attune/proxy"
+	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )
@@ -81,6 +82,26 @@ func TestProxyCountsEachDialectForItsOwnLogin(t *testing.T) {
 		blog.send(packet(binaryGetQuietly, "post", ""))
 		time.Sleep(usage.Every + time.Second)
 		if got, want := fmt.Sprint(reportedCounts(n)), "map[blog:3 1 1 0 0 shop:8 5 3 0 0]"; got != want {
+			t.Errorf("the reports have %s, want %s", got, want)
+		}
+	})
+}
+
+func TestWriteWithoutRoomCountsAsFailed(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		cfg.MemoryLimit, cfg.Eviction = 8<<20, policy.None
+		n := start(t, cfg)
+		c, refused := dialAddr(t, StartProxy(t, attuneproxy.Options{}, n.Addrs()[0])), 0
+		for i := range 30 {
+			c.send(fmt.Sprintf("set k%d 0 0 400000\r\n%0400000d\r\n", i, 0))
+			if strings.HasPrefix(c.line(), "SERVER_ERROR out of memory") {
+				refused++
+			}
+		}
+		time.Sleep(usage.Every + time.Second)
+		if got, want := reportedCounts(n)["(anonymous)"], fmt.Sprint(30, 0, 0, 0, refused); got != want || refused == 0 {
 			t.Errorf("the reports have %s, want %s", got, want)
 		}
 	})

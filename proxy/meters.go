@@ -131,6 +131,8 @@ func (t *tally) countRead(c *command) {
 func (t *tally) countResponse(c *command, part []byte) {
 	if c.IsHit(part) {
 		t.hits++
+	} else if c.Writes && c.LacksMemory(part) { // no repetition helps, so the proxy takes it for a result
+		t.meter.failed.Add(1)
 	}
 }
 
