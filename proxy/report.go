@@ -22,7 +22,8 @@ type reporter struct {
 	unsent usage.Counts // no controller has confirmed these
 	since  time.Time    // when the time of unsent began; zero before the first report
 
-	link      *link // nil until the next report opens one
+	link      *link       // nil until the next report opens one
+	unwatch   func() bool // ends the watch that closes link with the standing connection
 	password  string
 	responses *bufio.Reader
 	isRefused bool // the last report has got an error, which is logged
@@ -30,6 +31,7 @@ type reporter struct {
 
 func (r *reporter) closeLink() {
 	if r.link != nil {
+		r.unwatch()
 		r.link.close()
 		r.link = nil
 	}
@@ -151,5 +153,6 @@ func (r *reporter) connect(ctx context.Context, to *controller, as login) error 
 		return err
 	}
 	r.link, r.password, r.responses = l, password, bufio.NewReaderSize(l.conn, longestResponse)
+	r.unwatch = context.AfterFunc(*to.following.Load(), func() { l.socket.Close() }) // a controller that stops would wait for it
 	return nil
 }
