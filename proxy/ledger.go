@@ -102,19 +102,35 @@ func newLedger(pt *port, dir *debtfile.Dir) *ledger {
 		return nil
 	}
 	l := &ledger{port: pt, dir: dir, wanted: make(chan struct{}, 1), accounts: make(map[string]*account)}
+	l.adoptUnnamedFile()
 	for _, f := range dir.Found {
 		switch {
 		case f.Listen != pt.name():
-		case f.User == l.ownFile(), f.User == "": // the latter also after an application has moved from its port to a login
+		case f.User == l.ownFile():
 			l.accounts[""] = &account{window: window{file: f}}
-		case strings.HasPrefix(f.User, ownMark):
-			pt.log.Warn("the old values of failed writes stay until the proxy has the login of their application again", zap.String("file", f.Path))
+		case debtorOf(f) == "":
+			pt.log.Warn("the old values of failed writes stay until the proxy has its former login again", zap.String("file", f.Path))
 		default:
 			l.accounts[f.User] = &account{window: window{file: f}}
 			pt.log.Info("the old values of failed writes are removed at the next login of their user", zap.String("user", f.User))
 		}
 	}
 	return l
+}
+
+// adoptUnnamedFile gives the application of the proxy the debts from before it moved from its port to a login.
+func (l *ledger) adoptUnnamedFile() {
+	find := func(owner debtfile.Owner) int {
+		return slices.IndexFunc(l.dir.Found, func(f *debtfile.File) bool { return f.Owner == owner })
+	}
+	own := debtfile.Owner{Listen: l.port.name(), User: l.ownFile()}
+	unnamed := find(debtfile.Owner{Listen: own.Listen})
+	if unnamed < 0 || find(own) >= 0 {
+		return
+	}
+	if err := l.dir.Found[unnamed].Transfer(own); err != nil {
+		l.port.log.Warn("cannot rename the file of failed writes", zap.Error(err))
+	}
 }
 
 // ownMark precedes the application of the proxy itself, in place of the user of a file. No user's name has a colon.

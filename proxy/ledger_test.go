@@ -105,22 +105,19 @@ func TestDebtOutlastsACrashWithItsTimes(t *testing.T) {
 }
 
 func TestProxyPaysNoDebtOfAnotherApplication(t *testing.T) {
-	for _, c := range []struct {
-		before, after string
-		paid          int
-	}{{"app/shop", "app/shop", 1}, {"", "app/shop", 1}, {"app/shop", "app/blog", 0}} {
-		playStored(t, 4<<20, 1<<20, func(s *stored) {
-			s.user = c.before
+	playStored(t, 4<<20, 1<<20, func(s *stored) {
+		s.connect().ask("delete k\r\n", removalOwed(failure.NoQuorum))
+		for _, start := range []struct {
+			user string
+			owed int64
+		}{{"app/shop", 1}, {"app/blog", 0}, {"app/shop", 1}} { // shop has moved from its port to a login
+			s.user = start.user
 			s.crash()
-			s.connect().send("delete k\r\n")
-			time.Sleep(5 * time.Second) // until it has failed
-			s.user = c.after
-			s.crash()
-			if owed := s.proxy.ports[0].debts.count.Load(); owed != int64(c.paid) {
-				t.Errorf("%+v: the proxy owes %d removals", c, owed)
+			if owed := s.proxy.ports[0].debts.count.Load(); owed != start.owed {
+				t.Errorf("as %s, the proxy owes %d removals, want %d", start.user, owed, start.owed)
 			}
-		})
-	}
+		}
+	})
 }
 
 func TestDebtsBeyondTheMemoryArePaid(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"github.com/attunekv/attune/internal/files/storedir"
 )
@@ -19,6 +20,16 @@ type File struct {
 	size int64
 	// isNameSynced is set once the entry of the file in its directory is known to survive a power failure.
 	isNameSynced bool
+}
+
+// Transfer gives the file to an owner that has none.
+func (f *File) Transfer(to Owner) error {
+	path := filepath.Join(f.dir.path, to.fileName())
+	if err := os.Rename(f.Path, path); err != nil {
+		return err
+	}
+	f.Owner, f.Path, f.isNameSynced = to, path, false
+	return nil
 }
 
 // Size returns the size in bytes, which is the offset of the next record.
