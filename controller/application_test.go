@@ -149,7 +149,9 @@ func TestLoginOfAnApplicationIsNeverStored(t *testing.T) {
 		for _, addr := range []string{direct, StartProxy(t, attuneproxy.Options{Access: accessOf(shop)}, direct)} {
 			for _, ttl := range []string{"0 0", "0 60"} {
 				dialAddr(t, addr).ask(setX(ttl, blog.User+" "+blog.Password, "")+"get x\r\n", "STORED\r\nEND\r\n")
-				dialAddr(t, addr).ask(setX(ttl, blog.User+" "+shop.Password, ""), "CLIENT_ERROR authentication failure\r\n")
+				for _, wrong := range []string{shop.Password, blog.Password[:30], blog.Password + "\n"} {
+					dialAddr(t, addr).ask(setX(ttl, blog.User+" "+wrong, ""), "CLIENT_ERROR authentication failure\r\n")
+				}
 				dialAddr(t, addr).ask("get x\r\n", "END\r\n")
 			}
 		}

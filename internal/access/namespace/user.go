@@ -24,8 +24,8 @@ func OfUser(user string) Prefix {
 	return p
 }
 
-// signedPassword is the form of an application's password: the time of its issue, and a signature.
-var signedPassword = regexp.MustCompile(`^\d{8}T\d{6}\.\d{3}Z-[0-9a-f]{32}$`)
+// signedPassword matches the beginning of an application's password, which is the time of its issue. The rest may be mistyped.
+var signedPassword = regexp.MustCompile(`^\d{8}T\d{6}\.\d{3}Z-`)
 
 // IsLogin reports whether a user and a password have the form of an application's login, valid or not.
 func IsLogin(user, password []byte) bool {
