@@ -58,8 +58,11 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 	r.running.Go(func() {
 		defer close(c.ended)
 		c.err = r.coordinate(p)
-		if c.err == nil {
-			c.err = c.divide(p.manager, shards)
+		if c.err != nil {
+			return
+		}
+		if err := c.divide(p.manager, shards); err != nil {
+			c.err = fmt.Errorf("%w; that shard is in a map now, with the new number of replicas", err)
 		}
 	})
 	return nil
