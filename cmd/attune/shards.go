@@ -39,8 +39,7 @@ can repeat the command. But once a piece has moved, the change cannot be cancell
 the controller is back or removed, and then goes on by itself.
 
 The first call gives the cluster a map of shards, which makes keyspaces possible. With NUMBER 1, it
-copies nothing. After that call, you cannot go back to release 0.10.0, and --replicas applies
-already during the copy.
+copies nothing. After that call, you cannot go back to release 0.10.0.
 
 Without NUMBER, --replicas changes how many controllers store each shard.
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/route"
@@ -61,16 +62,16 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 		if c.err != nil {
 			return
 		}
-		if err := c.divide(p.manager, shards); err != nil {
-			c.err = fmt.Errorf("%w; that shard is in a map now, with the new number of replicas", err)
+		if err := c.divide(p.manager, shards, replicas); err != nil {
+			c.err = fmt.Errorf("%w; that shard is in a map now, which rules out a return to release 0.10.0", err)
 		}
 	})
 	return nil
 }
 
-// divide migrates the keys of the adopted shard to a number of shards, and returns the outcome. It first waits until the
-// cluster can make a change, which the operator may also have in mind if the number is 1.
-func (c *progress) divide(mgr *Manager, shards int) error {
+// divide migrates the keys of the adopted shard to a number of shards with so many replicas, and returns the outcome. It first
+// waits until the cluster can make a change, which the operator may also have in mind if the number is 1.
+func (c *progress) divide(mgr *Manager, shards, replicas int) error {
 	pl := &mgr.planner
 	pl.awaitSpareReplicas()
 	if shards == 1 {
@@ -86,7 +87,7 @@ func (c *progress) divide(mgr *Manager, shards int) error {
 		switch {
 		case last.ID < id, last.ID == id && !last.Ended:
 		case m.Spaces.Of(nil).First != shard.AdoptedNumber:
-			return nil
+			return pl.reduceReplicas(m, replicas)
 		default:
 			return errors.New(cmp.Or(last.Error, "another change has followed"))
 		}
@@ -94,7 +95,23 @@ func (c *progress) divide(mgr *Manager, shards int) error {
 	return cmp.Or(err, context.Cause(mgr.ctx))
 }
 
-// awaitSpareReplicas returns when the adopted shard has no more replicas than it should, and all of them serve. It gives up when
+// replicasDuringCopy is how many replicas the adopted shard keeps at least until its keys have migrated. The loss of one controller
+// would otherwise take all items, or stop all commands.
+const replicasDuringCopy = 3
+
+// reduceReplicas gives up the replicas that m has only for the copy.
+func (pl *planner) reduceReplicas(m *placement.Map, replicas int) error {
+	if m.Replicas == replicas {
+		return nil
+	}
+	if err := pl.setReplicas(pl.ctx, replicas); err != nil {
+		return err
+	}
+	pl.awaitSpareReplicas()
+	return nil
+}
+
+// awaitSpareReplicas returns when no shard has more replicas than it should, and all of them serve. It gives up when
 // the map has not changed for copyTimeout.
 func (pl *planner) awaitSpareReplicas() {
 	var epoch uint64
@@ -107,7 +124,8 @@ func (pl *planner) awaitSpareReplicas() {
 			epoch, since = m.Epoch, time.Now()
 		}
 		_, unfit := pl.participants(m, pl.reports(pl.ctx, peers.LiveMembers(pl.c)))
-		if unfit == nil && len(m.Shards[shard.AdoptedNumber-1].Assignments) <= m.Wanted(shard.AdoptedNumber) {
+		hasSpare := func(number int) bool { return len(m.Shards[number-1].Assignments) > m.Wanted(number) }
+		if unfit == nil && !slices.ContainsFunc(m.Spaces.Numbers(), hasSpare) {
 			return
 		}
 	}
@@ -139,6 +157,9 @@ func (r *resharder) prepare(ctx context.Context, old *shard.Shard, shards, repli
 	a.Admission.Gen++ // an adopted replica lists the records of all shards, and must not take them for its orphans
 	for _, m := range peers.LiveMembers(r.c) {
 		a.Members = append(a.Members, cluster.Member{Name: m.Name, ID: m.ID})
+	}
+	if shards > 1 {
+		replicas = max(replicas, min(replicasDuringCopy, len(a.Members)))
 	}
 	a.bootstrap = bootstrap{Shards: shards, Replicas: replicas, Controllers: len(a.Members), NoTags: r.env.Config.NoHashTags}
 	if err := r.checkAll(ctx, a); err != nil {

@@ -101,6 +101,24 @@ func TestSimAdoptionCopiesNothing(t *testing.T) {
 	})
 }
 
+// The only shard has all items, so it keeps its replicas until they are divided.
+func TestSimFewerReplicasApplyOnlyAfterTheCopy(t *testing.T) {
+	everyLevel(t, outerLevels, shape{controllers: 3, shards: 1}, func(w *world) {
+		check := w.storeAndDelete("")
+		copying := w.atStep(config.Migration, 0)
+		w.must(w.reshard(w.n(1), 2, 1))
+		<-copying
+		if holders := w.holders(w.firstShard()); len(holders) != 3 {
+			w.t.Errorf("during the copy, only %v have the items", holders)
+		}
+		w.must(w.awaitResharding(w.n(1)))
+		if holders := w.holdersOfLastShard(); len(holders) != 1 {
+			w.t.Errorf("after the copy, %v have a shard", holders)
+		}
+		check()
+	})
+}
+
 // Adopted replicas restart, serve beside later ones, and are replaced one by one.
 func TestSimAdoptedReplicasAreReplaced(t *testing.T) {
 	everyStorage(t, 3, func(w *world) {
