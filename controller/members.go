@@ -5,9 +5,11 @@ import (
 	"encoding/binary"
 	"hash/fnv"
 	"net"
+	"slices"
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/protocol"
 )
@@ -36,6 +38,16 @@ func (d *discovery) named(c *cluster.Cluster) (all serverList, version uint64) {
 	return d.known, d.knownHash
 }
 
+// namedMembers is discovery.named, with a version that also changes with the level.
+func (n *Node) namedMembers(c *cluster.Cluster) (all serverList, version uint64, isLinearizable bool) {
+	all, version = n.discovery.named(c)
+	isWeaker := func(k keyspace.Keyspace) bool { return k.Level != consistency.Linearizable.String() }
+	if slices.ContainsFunc(n.shards.Keyspaces(), isWeaker) {
+		return all, max(1, ^version), false
+	}
+	return all, version, true
+}
+
 // listMembers answers [protocol.MembersCommand].
 func (n *Node) listMembers(r server.Inspection) {
 	c := n.env.Cluster.Load()
@@ -43,8 +55,8 @@ func (n *Node) listMembers(r server.Inspection) {
 		r.RespondText("ERROR")
 		return
 	}
-	all, version := n.discovery.named(c)
-	list := protocol.MemberList{ID: n.portID(c.Hash(), r.PortHash()), Version: version}
+	all, version, isLinearizable := n.namedMembers(c)
+	list := protocol.MemberList{ID: n.portID(c.Hash(), r.PortHash()), Version: version, Linearizable: isLinearizable}
 	_, secure := r.Client()
 	for _, s := range all.of(portKind{secure: secure, scope: r.PortScope()}) {
 		m := protocol.Member{Address: net.JoinHostPort(s.Host, s.Port), IP: cmp.Or(s.IP, s.Host)}

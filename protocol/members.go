@@ -29,6 +29,8 @@ type MemberList struct {
 	ID      uint64   `json:"id"`      // as in [Announcement]
 	Version uint64   `json:"version"` // as in [Announcement.Members]
 	Members []Member `json:"members"`
+	// Linearizable is set if all keys have that level. Only then does it make no difference to clients which member serves them.
+	Linearizable bool `json:"linearizable,omitempty"`
 }
 
 // Member is the address at which a controller serves clients.

@@ -43,7 +43,8 @@ func (pt *port) followAll(ctx context.Context) {
 		l, listed := lineup{from: pt.roster.Load()}, pt.listed()
 		learned := pt.shortlisted(l.from, listed)
 		all := slices.Concat(listed, learned)
-		isList := len(listed) > 1 // a single controller is only the way into the cluster
+		// A single controller is only the way into the cluster. But at a weaker level, the clients of several proxies may rely on sharing it.
+		isList := len(listed) > 1 || !l.from.isLinearizable
 		if !isList {
 			pt.proxy.sortByPreference(all)
 		}

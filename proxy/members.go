@@ -21,6 +21,8 @@ type roster struct {
 	id      uint64     // what the members announce
 	version uint64     // of their list; 0 if the roster is from an earlier program
 	members []endpoint // in the order of preference
+	// isLinearizable is [protocol.MemberList.Linearizable]. It is false if the roster is from an earlier program.
+	isLinearizable bool
 	// retired are the IP addresses of the settings that were members, and are no longer. Their machines may have other uses by now.
 	retired []string
 }
@@ -111,7 +113,7 @@ func (pt *port) learnFrom(ctx context.Context, source *controller) error {
 	if err != nil {
 		return err
 	}
-	former, r := pt.roster.Load(), &roster{id: list.ID, version: list.Version}
+	former, r := pt.roster.Load(), &roster{id: list.ID, version: list.Version, isLinearizable: list.Linearizable}
 	r.members = pt.reachable(source, &list)
 	pt.proxy.sortByPreference(r.members)
 	for _, addr := range pt.addrs {

@@ -170,6 +170,19 @@ func TestSimProxiesWithOneAddressSpreadOverAGrownCluster(t *testing.T) {
 	})
 }
 
+// Clients that share a controller see each other's writes at once.
+func TestSimProxiesWithOneAddressShareItAtAWeakerLevel(t *testing.T) {
+	everyLevel(t, outerLevels[1:], shape{controllers: 3}, func(w *world) {
+		for range 12 {
+			p := w.startLearner(addrsOf(w.n(1))...)
+			p.awaitMembers(w.machines...)
+			time.Sleep(40 * time.Second)
+			p.serves(w.n(1))
+			p.stop()
+		}
+	})
+}
+
 func TestSimProxyPrefersTheListedControllers(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 5, durable: true}, func(w *world) {
 		listed := w.machines[:2]
@@ -210,7 +223,7 @@ func TestSimProxyKeepsToTheLevelOfItsController(t *testing.T) {
 
 // A proxy follows only a few members, but these are the near ones, and others take their place when they fail.
 func TestSimProxyFollowsAFewNearMembers(t *testing.T) {
-	everyLevel(t, outerLevels[1:], shape{controllers: 9}, func(w *world) {
+	everyLevel(t, linearizableOnly, shape{controllers: 9}, func(w *world) {
 		near, p := w.n(9), w.newLearner(addrsOf(w.n(1))...)
 		w.net.SetDistance(func(from, to netip.Addr) time.Duration {
 			if ends := []netip.Addr{from, to}; slices.Contains(ends, p.ip) && !slices.Contains(ends, near.ip) {
