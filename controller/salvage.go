@@ -51,6 +51,12 @@ func Salvage(ctx context.Context, dir, spec, version string, w io.Writer, report
 		}
 		s.Missing = append(s.Missing, damages...)
 	}
+	shards, _ := filepath.Glob(filepath.Join(dir, "shard-*")) // the pattern is valid
+	for _, other := range shards {
+		if filepath.Base(other) != kvadapter.ShardDir(0) { // that one has the map, and no items
+			s.Missing = append(s.Missing, "the items of another shard are not included: salvage "+other+", too")
+		}
+	}
 	report(s.Missing)
 	save, err := s.Replica.Transfer.Save(s.Clock, 0)
 	if err != nil {
