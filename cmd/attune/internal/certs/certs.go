@@ -53,7 +53,7 @@ keeps its hosts unless you give other hosts. Controllers use the new files withi
 			if len(args)+len(o.clients) == 0 {
 				return errors.New("name the controllers, such as n1=10.0.0.1, or a --client")
 			}
-			return o.run(cmd.OutOrStdout(), args)
+			return o.run(cmd.OutOrStdout(), cmd.OutOrStdout(), args)
 		},
 	}
 	f := cmd.Flags()
@@ -63,13 +63,13 @@ keeps its hosts unless you give other hosts. Controllers use the new files withi
 	return cmd
 }
 
-// Create does what `attune certs` does for controllers, each NAME[=HOST,...], but prints nothing.
-func Create(dir string, days int, controllers ...string) error {
+// Create does what `attune certs` does for controllers, each NAME[=HOST,...], but prints only its warnings.
+func Create(warnings io.Writer, dir string, days int, controllers ...string) error {
 	o := certsFlags{dir: dir, days: days}
-	return o.run(io.Discard, controllers)
+	return o.run(io.Discard, warnings, controllers)
 }
 
-func (o *certsFlags) run(out io.Writer, args []string) error {
+func (o *certsFlags) run(out, warnings io.Writer, args []string) error {
 	if o.days < 1 || o.days > caDays {
 		return fmt.Errorf("--days must be 1 to %d, not %d", caDays, o.days)
 	}
@@ -83,7 +83,7 @@ func (o *certsFlags) run(out io.Writer, args []string) error {
 	until := time.Now().AddDate(0, 0, o.days)
 	if ends := ca.Expires(); until.After(ends) {
 		until = ends
-		fmt.Fprintf(out, "the CA expires on %s, and so do these certificates: create a new one in another --dir, and give controllers and clients both in one file\n", ends.Format(time.DateOnly))
+		fmt.Fprintf(warnings, "the CA expires on %s, and so do these certificates: create a new one in another --dir, and give controllers and clients both in one file\n", ends.Format(time.DateOnly))
 	}
 	for _, arg := range args {
 		name, hosts, _ := strings.Cut(arg, "=")

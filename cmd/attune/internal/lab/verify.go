@@ -149,7 +149,7 @@ func EncryptLocal(local *verify.LocalOptions, dir string) error {
 	for i := range names {
 		names[i] = fmt.Sprintf("n%d", i+1)
 	}
-	if err := certs.Create(dir, 1, "all="+strings.Join(names, ",")); err != nil {
+	if err := certs.Create(io.Discard, dir, 1, "all="+strings.Join(names, ",")); err != nil {
 		return err
 	}
 	cert, key := filepath.Join(dir, "all.crt"), filepath.Join(dir, "all.key")

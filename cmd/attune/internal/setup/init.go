@@ -85,6 +85,11 @@ func (d directory) init(out io.Writer, hosts []string, memoryLimit string) error
 	if err := d.checkMachines(hosts, former); err != nil {
 		return err
 	}
+	if len(former) > 0 {
+		if err := d.checkSecrets(); err != nil {
+			return err
+		}
+	}
 	config := withMachines(cmp.Or(before, newConfig), hosts)
 	if memoryLimit != "" {
 		if _, err := userinput.Size(memoryLimit); err != nil {
@@ -92,7 +97,7 @@ func (d directory) init(out io.Writer, hosts []string, memoryLimit string) error
 		}
 		config = config.With("memory-limit", memoryLimit)
 	}
-	if err := certs.Create(string(d), certificateDays, hosts...); err != nil {
+	if err := certs.Create(out, string(d), certificateDays, hosts...); err != nil {
 		return err
 	}
 	if err := d.createSecrets(); err != nil {
@@ -113,7 +118,11 @@ func (d directory) init(out io.Writer, hosts []string, memoryLimit string) error
 	if len(former) > 0 {
 		fmt.Fprintln(out, "note: a new or reinstalled machine gets config.ini and users from this directory; if the running controllers have newer ones, as after a revocation, copy those here, and repeat the command")
 	}
-	return d.removeTars(without(former, hosts))
+	dropped := without(former, hosts)
+	if len(dropped) > 0 {
+		fmt.Fprintf(out, "no longer in the cluster: %s\n", inWords(dropped))
+	}
+	return d.removeTars(dropped)
 }
 
 func (d directory) checkMachines(hosts, former []string) error {
@@ -128,8 +137,20 @@ func (d directory) checkMachines(hosts, former []string) error {
 			return fmt.Errorf("%s is listed twice", host)
 		}
 	}
-	if len(former) > 0 && len(without(former, hosts)) == len(former) {
-		return fmt.Errorf("%s has the cluster of %s: to add a machine, list all machines; for another cluster, give another --dir", d, inWords(former))
+	dropped := len(without(former, hosts))
+	isAlone := len(hosts) == 1 && dropped > 0 // it would found a cluster of its own
+	if isAlone || 2*dropped > len(former) {
+		return fmt.Errorf("%s has the cluster of %s: to add or replace a machine, list all machines; to renew certificates, list none; for another cluster, give another --dir", d, inWords(former))
+	}
+	return nil
+}
+
+// checkSecrets returns an error if the directory of an existing cluster lacks a secret. A new one would not match that of the controllers.
+func (d directory) checkSecrets() error {
+	for _, name := range sharedSecrets {
+		if _, err := os.Stat(d.path(name)); err != nil {
+			return fmt.Errorf("%w: copy /etc/attune/%s from a controller; for a new cluster, take the machines out of %s", err, name, d.path(configFile))
+		}
 	}
 	return nil
 }

@@ -203,7 +203,7 @@ func TestInitRefusesMistakes(t *testing.T) {
 	d := newCluster(t, "10.0.0.1", "10.0.0.2")
 	before := d.tar("10.0.0.1")
 	for args, want := range map[string]string{
-		"10.0.0.4": "list all machines", "10.0.0.1 10.0.0.1": "twice", "10.0.0.1 10.0.0.2:8000": "without a port", "10.0.0.1 ../x": "without a port", "10.0.0.1 n2=10.0.0.2": "without a port",
+		"10.0.0.4": "list all machines", "10.0.0.2": "list all machines", "10.0.0.1 10.0.0.1": "twice", "10.0.0.1 10.0.0.2:8000": "without a port", "10.0.0.1 ../x": "without a port", "10.0.0.1 n2=10.0.0.2": "without a port",
 	} {
 		if err := d.init(io.Discard, strings.Fields(args), ""); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", args, err, want)
@@ -211,6 +211,12 @@ func TestInitRefusesMistakes(t *testing.T) {
 	}
 	if d.init(io.Discard, nil, "much") == nil || directory(t.TempDir()).init(io.Discard, nil, "") == nil || d.tar("10.0.0.1") != before {
 		t.Error("a mistake is accepted, or changes a tar")
+	}
+	if err := os.Remove(d.path(usersFile)); err != nil {
+		t.Fatal(err)
+	}
+	if err := d.init(io.Discard, nil, ""); err == nil || !strings.Contains(err.Error(), "copy /etc/attune/certs/users") {
+		t.Errorf("without the key of the applications: %v", err)
 	}
 }
 
