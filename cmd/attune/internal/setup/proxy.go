@@ -108,7 +108,18 @@ func mergeProxy(installed, given settings.Text) settings.Text {
 	for _, key := range without(installed.Keys(), append(given.Keys(), "password-file")) { // that one would override the new password
 		given = given.WithLine(key, installed.Line(key))
 	}
+	if usesOtherPorts := len(without(portsOf(installed), portsOf(given))) > 0; usesOtherPorts { // which may have options
+		given = given.WithLine("controllers", installed.Line("controllers"))
+	}
 	return given
+}
+
+// portsOf returns the ports of the controllers in a proxy's file.
+func portsOf(text settings.Text) (ports []string) {
+	for _, controller := range settings.List(text.Value("controllers")) {
+		ports = append(ports, controller[strings.LastIndexByte(controller, ':')+1:])
+	}
+	return ports
 }
 
 func withDefault(text settings.Text, key, value string) settings.Text {

@@ -317,6 +317,10 @@ func TestProxiesAreInstalledAndRotated(t *testing.T) {
 	m.wantCall("systemctl reload attune-proxy")
 	m.wantFile("proxy.ini", 0o640, "password = three\ntimeout = 800ms # for Dalli\n-----BEGIN")
 
+	writeText(m.path("proxy.ini"), strings.Replace(textOf(m.path("proxy.ini")), ":8000", ":8001", 1))
+	m.install(d.application("shop", "three"), "")
+	m.wantFile("proxy.ini", 0o640, ":8001")
+
 	m.refuses(d.application("blog", "two"), "", "has another login than app/blog")
 	m.refuses(newCluster(t, "10.0.0.1").application("shop", "four"), "", "is for another cluster")
 	for group, reason := range map[string]string{"attune": "can read all passwords", "../x": "want letters", "wiki": "has no group wiki"} {
