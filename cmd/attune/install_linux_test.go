@@ -166,7 +166,7 @@ func TestFromInitToTheFirstSet(t *testing.T) {
 	want(web.attune("get greeting"), "hello")
 }
 
-// The last section of docs/topics/add-application.md.
+// The move from a port to a login in docs/topics/namespaces.md.
 func TestRunningProxyMovesFromAPortToALogin(t *testing.T) {
 	t.Parallel()
 	attunetest.Slow(t)

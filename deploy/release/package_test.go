@@ -305,7 +305,7 @@ func checkProxyAtThePort(t *testing.T, run func(command string) string, want fun
 
 	want("attune app add shop 2>/dev/null | attune install 2>/dev/null", "shop is served at 127.0.0.1:11211")
 	want("systemctl is-enabled"+units, "enabled\nenabled")
-	run(blockOf(t, "docs/topics/add-application.md", "<!-- closing the port -->"))
+	run(blockOf(t, "docs/topics/namespaces.md", "<!-- closing the port -->"))
 	want("attune get greeting -s 127.0.0.1:11211 2>&1 | sed -n 's/.*\\(connection refused\\).*/\\1/p'", "connection refused")
 	run("install -m 644 /shipped-proxy /etc/attune/proxy.ini")
 }

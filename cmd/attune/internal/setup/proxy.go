@@ -177,7 +177,7 @@ func (m *Machine) warnOfOpenProxy() {
 	forGroups, _ := filepath.Glob(m.path(proxyFor("*").file)) // the pattern is valid
 	text, _ := readSettings(m.path(open.file))                // a proxy could not read it either
 	if user := text.Value("user"); user != "" && len(forGroups) > 0 {
-		fmt.Fprintf(m.Warnings, "attune: warning: every process of this machine, whatever its group, can use the keys of %s at %s; to close that port, see docs/topics/add-application.md\n",
+		fmt.Fprintf(m.Warnings, "attune: warning: every process of this machine, whatever its group, can use the keys of %s at %s; to close that port, see docs/topics/namespaces.md\n",
 			user, addressOf(text, open))
 	}
 }
