@@ -223,6 +223,9 @@ func (f *forecast) needsPieces() bool {
 	if !f.replaces() || !sourceEvicts(f.conf, f.from, f.to) {
 		return false
 	}
+	if f.from.ShardCount() == 1 && f.to.ShardCount() == 1 { // its clients rely on the order between keys, which two shards lack
+		return false
+	}
 	evicts := func(d *demand) bool { return d.space == f.to && d.source > 0 && d.keptBesideCopies() < 1 }
 	return f.conf.Hooks.AlwaysInPieces || slices.ContainsFunc(f.demands(), evicts)
 }

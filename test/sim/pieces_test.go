@@ -180,6 +180,16 @@ func TestSimPiecesUnderLoad(t *testing.T) {
 	})
 }
 
+// Between pieces the keys are in two shards, and writes to different keys could overtake each other.
+func TestSimKeyspaceWithOneShardChangesInOneStep(t *testing.T) {
+	everyLevel(t, linearizableOnly, inPieces(shape{controllers: 3, shards: 2, keyspaces: "one: shards=1"}), func(w *world) {
+		w.migrate("one:", "level=sequential")
+		if w.journal.count(piecesMessage) > 0 {
+			w.t.Error("the change was made in pieces")
+		}
+	})
+}
+
 // The change must end, as it cannot be cancelled.
 func TestSimPiecesEvictWhatTheTargetRefuses(t *testing.T) {
 	everyLevel(t, outerLevels, inPieces(shape{controllers: 2, shards: 2}), func(w *world) {
