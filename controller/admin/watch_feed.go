@@ -55,6 +55,10 @@ func (a *Server) watchLocal(ctx context.Context, l *listing, send func(w watchMe
 	for err == nil {
 		select {
 		case ev := <-watch.Events():
+			if a.isStray(&ev, numbers[ev.From]) {
+				err = send(watchMessage{Lost: ev.Lost}, len(watch.Events()) == 0)
+				continue
+			}
 			w := watchMessage{a.describe(engines[ev.From], &ev), ev.Lost}
 			w.Event.Shard = numbers[ev.From]
 			err = send(w, len(watch.Events()) == 0)
@@ -71,6 +75,12 @@ func (a *Server) watchLocal(ctx context.Context, l *listing, send func(w watchMe
 		}
 	}
 	return err
+}
+
+// isStray reports whether an event concerns an item that no client looks for in that shard: the copy of a migration, or its original
+// after the cutover.
+func (a *Server) isStray(ev *replica.Event, shard int) bool {
+	return shard > 0 && ev.Verb != replica.VerbFlush && ev.Key != "" && a.c.Sharding().Number([]byte(ev.Key)) != shard
 }
 
 // sendChanges is watchLocal for a peer.
@@ -124,12 +134,16 @@ func (f *feed) subscribe(ctx context.Context, shards []int) (err error) {
 }
 
 // followKeyspaces subscribes to the shards that keyspace changes create. known lists the shards that are already
-// watched.
+// watched. It reports each cutover as a loss, as the last events before it may count as stray.
 func (f *feed) followKeyspaces(ctx context.Context, s Sharding, known []int) {
 	var events chan<- watchMessage // non-nil while the client has yet to be sent a "lost" event
+	moved := s.MovedSlots()
 	for tick := time.Tick(movedEvery); ; {
 		select {
 		case <-tick:
+			if now := s.MovedSlots(); now != moved {
+				moved, events = now, f.events
+			}
 			if added := slices.DeleteFunc(s.Numbers(), func(n int) bool { return slices.Contains(known, n) }); len(added) > 0 {
 				_ = f.subscribe(ctx, added) // it keeps retrying
 				known, events = slices.Concat(known, added), f.events
