@@ -41,6 +41,7 @@ type Pod struct {
 // View is the response to /api/node.
 type View struct {
 	Health          string
+	Version         string
 	Cluster         string
 	Uptime          int64 // seconds
 	Members         []Member
@@ -70,6 +71,7 @@ type Division struct {
 	Items, Copied int64
 	Ended         bool
 	Error         string
+	Waits         string // why a change in pieces does not go on
 }
 
 // Layout is the response to /shards. It is empty if every controller has all keys.
