@@ -102,7 +102,7 @@ func TestSimFullCacheGetsAnotherServer(t *testing.T) {
 
 func TestSimFullCacheIsDivided(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 3, tune: sharedCache(policy.Adaptive)}, func(w *world) {
-		w.changeFull("a", 99, true, func() int64 { return w.divide(3, 2) })
+		w.changeFull("a", 90, true, func() int64 { return w.divide(3, 2) }) // the third replica frees its room only afterwards
 		w.changeFull("b", 85, true, func() int64 { return w.migrate("", "shards=6") })
 		w.changeFull("c", 90, true, func() int64 { return w.migrate("", "level=causal") })
 	})
