@@ -32,6 +32,12 @@ func markOf(m *placement.Map) kvadapter.Mark {
 	return kvadapter.PartsOnly
 }
 
+// dividesAdoptedShard reports whether the keys of the adopted shard are migrating to new shards of their keyspace.
+func dividesAdoptedShard(m *placement.Map) bool {
+	from, to := m.Changing()
+	return m.Adoption && from != nil && from.First == shard.AdoptedNumber && to.Prefix == from.Prefix
+}
+
 // adoptedBy returns the assignment of the adopted replica of a controller, and whether m lists one. m may be nil.
 func adoptedBy(m *placement.Map, controller uint64) (placement.Assignment, bool) {
 	if m == nil {

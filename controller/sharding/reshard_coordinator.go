@@ -62,17 +62,17 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 		if c.err != nil {
 			return
 		}
-		if err := c.divide(p.manager, shards, replicas); err != nil {
+		if err := c.divide(p.manager, a, replicas); err != nil {
 			c.err = fmt.Errorf("%w; that shard is in a map now, which rules out a return to release 0.10.0", err)
 		}
 	})
 	return nil
 }
 
-// divide migrates the keys of the adopted shard to a number of shards with so many replicas, and returns the outcome. It first
-// waits until the cluster can make a change, which the operator may also have in mind if the number is 1.
-func (c *progress) divide(mgr *Manager, shards, replicas int) error {
-	pl := &mgr.planner
+// divide migrates the keys of the adopted shard to the shards of an attempt with so many replicas, and returns the outcome. It
+// first waits until the cluster can make a change, which the operator may also have in mind if there is to be one shard.
+func (c *progress) divide(mgr *Manager, a *attempt, replicas int) error {
+	pl, shards := &mgr.planner, a.Shards
 	pl.awaitSpareReplicas()
 	if shards == 1 {
 		return nil
@@ -87,7 +87,7 @@ func (c *progress) divide(mgr *Manager, shards, replicas int) error {
 		switch {
 		case last.ID < id, last.ID == id && !last.Ended:
 		case m.Spaces.Of(nil).First != shard.AdoptedNumber:
-			return pl.reduceReplicas(m, replicas)
+			return pl.reduceReplicas(m, a.Replicas, replicas)
 		default:
 			return errors.New(cmp.Or(last.Error, "another change has followed"))
 		}
@@ -99,9 +99,9 @@ func (c *progress) divide(mgr *Manager, shards, replicas int) error {
 // would otherwise take all items, or stop all commands.
 const replicasDuringCopy = 3
 
-// reduceReplicas gives up the replicas that m has only for the copy.
-func (pl *planner) reduceReplicas(m *placement.Map, replicas int) error {
-	if m.Replicas == replicas {
+// reduceReplicas gives up the replicas that m has only for the copy, unless an operator has chosen another number since.
+func (pl *planner) reduceReplicas(m *placement.Map, duringCopy, replicas int) error {
+	if m.Replicas == replicas || m.Replicas != duringCopy {
 		return nil
 	}
 	if err := pl.setReplicas(pl.ctx, replicas); err != nil {

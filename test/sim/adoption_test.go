@@ -111,6 +111,9 @@ func TestSimFewerReplicasApplyOnlyAfterTheCopy(t *testing.T) {
 		if holders := w.holders(w.firstShard()); len(holders) != 3 {
 			w.t.Errorf("during the copy, only %v have the items", holders)
 		}
+		if _, err := w.command(w.n(1), "/shards", "replicas", "3"); err == nil || !strings.Contains(err.Error(), "is being divided") {
+			w.t.Errorf("a change of the replicas, which the end of the copy would undo, gets %v", err)
+		}
 		w.must(w.awaitResharding(w.n(1)))
 		if holders := w.holdersOfLastShard(); len(holders) != 1 {
 			w.t.Errorf("after the copy, %v have a shard", holders)
