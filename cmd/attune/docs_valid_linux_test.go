@@ -116,7 +116,8 @@ func TestManualKubernetesValuesExist(t *testing.T) {
 		}
 	}
 	specs := inTheManual(t, "(?:```yaml\n|-p ')(spec:[^`']+)")
-	for _, set := range inTheManual(t, `helm .* --set (\S+)`) {
+	for _, set := range inTheManual(t, `helm .* --set '?([^\s']+)`) {
+		set = strings.NewReplacer("{", "[", "}", "]").Replace(set) // a list
 		specs = append(specs, fmt.Sprintf("spec: {%s}", strings.ReplaceAll(set, "=", ": ")))
 	}
 	for _, spec := range specs {
