@@ -11,10 +11,13 @@ import (
 	"github.com/attunekv/attune/test/attunetest"
 )
 
-// A single memcached has all guarantees, so its histories pass every check.
+// A memcached with one worker thread has all guarantees, so its histories pass every check.
+//
+// With more threads it is not linearizable: incr and decr write the new cas into the item that they
+// replace, so a get that holds this item on another thread returns the old value with the new cas.
 func TestMemcachedPasses(t *testing.T) {
 	attunetest.Slow(t)
-	m := attunetest.StartMemcached(t)
+	m := attunetest.StartMemcached(t, "-t", "1")
 	for _, w := range []history.Workload{
 		history.Registers, history.CASRegisters, history.Counters, history.Appends,
 		history.Locks, history.Mixed, history.Flushes, history.Removals, history.Chained,
