@@ -12,8 +12,12 @@ import (
 
 // A report speaks only for its own login, so a port counts the commands of each user apart. report.go sends these counts.
 
-// maxMeters limits the users, besides the proxy's own, for which a port reports. Further ones are left out.
-const maxMeters = 64
+const (
+	// maxMeters limits the users, besides the proxy's own, for which a port reports. Further ones are left out.
+	maxMeters = 64
+	// maxPasswords limits the passwords that a meter keeps. A user has several while its clients change from one to another.
+	maxPasswords = 8
+)
 
 // meter has the counts of one user at a port, since they were last taken.
 type meter struct {
@@ -23,10 +27,14 @@ type meter struct {
 	latencies                              latencies
 
 	// meters.mu guards these. They are unused for the proxy's own login.
-	password string // of the newest login; empty once a controller has rejected it
-	sessions int
+	passwords []string // those that no controller has rejected, in the order of their last logins
+	sessions  int
 
 	reporter reporter // only port.reportAll and its goroutines use it
+}
+
+func (m *meter) forgetLocked(password string) {
+	m.passwords = slices.DeleteFunc(m.passwords, func(other string) bool { return other == password })
 }
 
 // take returns the counts, and resets them.
@@ -64,7 +72,11 @@ func (all *meters) join(as login) *meter {
 	if len(all.byUser) < maxMeters {
 		all.byUser[as.user] = m
 	}
-	m.password = as.password
+	m.forgetLocked(as.password)
+	if len(m.passwords) == maxPasswords {
+		m.forgetLocked(m.passwords[0])
+	}
+	m.passwords = append(m.passwords, as.password)
 	m.sessions++
 	return m
 }
@@ -88,16 +100,17 @@ func (all *meters) list() []*meter {
 func (all *meters) loginOf(m *meter) (as login, ok bool) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	return login{user: m.user, password: m.password}, m == &all.own || m.password != ""
+	if len(m.passwords) == 0 {
+		return login{}, m == &all.own
+	}
+	return login{user: m.user, password: m.passwords[len(m.passwords)-1]}, true
 }
 
 // forgetPassword is called when a controller has rejected a login. To try it again would look like a client whose logins keep failing.
 func (all *meters) forgetPassword(m *meter, rejected login) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if m.password == rejected.password {
-		m.password = ""
-	}
+	m.forgetLocked(rejected.password)
 }
 
 // removeIfUnused forgets the meter of a user that has no session, and no commands since the counts were taken. It reports whether it has.
