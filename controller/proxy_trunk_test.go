@@ -131,6 +131,6 @@ func TestLoginOfTheProxyCostsANewClientNoRoundTrip(t *testing.T) {
 		}
 
 		password.Store("wrong")
-		dialAddr(t, addr).ask("get k\r\n", "SERVER_ERROR "+failure.ProxyAlone.Error()+"\r\n")
+		dialAddr(t, addr).ask("get k\r\n", "SERVER_ERROR "+failure.ProxyAlone.Error()+": the controllers refuse the proxy's login\r\n")
 	})
 }

@@ -62,6 +62,10 @@ func (c *controller) logIn(ctx context.Context, conn net.Conn, as login) (net.Co
 	if err != nil {
 		conn.Close()
 	}
+	hasAnswered := err == nil || isRejection(err)
+	if as.user == "" && hasAnswered {
+		c.refusesLogin.Store(err != nil)
+	}
 	return loggedIn, err
 }
 

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bufio"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -263,4 +264,30 @@ func TestReadAfterAnIdleTimeoutIsNotRepeated(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 	})
+}
+
+func TestErrorSaysThatTheLoginOfTheProxyIsRefused(t *testing.T) {
+	refused := fmt.Errorf("%w: the controllers refuse the proxy's login", failure.ProxyAlone)
+	for _, endsConnections := range []bool{false, true} {
+		play(t, func(o *Options) { o.Access.User, o.Access.Password = "shop", "secret" }, func(s *stage) {
+			s.changeBoth(func(f *fake) { f.revoked = "shop secret" })
+			if endsConnections {
+				s.changeBoth(func(f *fake) { f.host.ResetStreams() })
+				time.Sleep(time.Second)
+			}
+			s.connect().ask("get j\r\n", serverError(refused))
+			s.connect().ask("delete k\r\n", removalOwed(refused))
+			s.connect().ask("watch\r\n", serverError(refused))
+
+			s.changeBoth(func(f *fake) { f.revoked = "" })
+			time.Sleep(10 * time.Second)
+			s.connect().ask("get j\r\n", "END\r\n")
+
+			s.changeBoth(func(f *fake) { f.revoked = "shop secret" })
+			s.connect().ask("get j\r\n", serverError(refused))
+			s.changeBoth(func(f *fake) { f.host.Kill() })
+			time.Sleep(10 * time.Second)
+			s.connect().ask("get j\r\n", serverError(failure.ProxyAlone))
+		})
+	}
 }

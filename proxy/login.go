@@ -71,7 +71,7 @@ func (s *session) logIn() {
 		return
 	}
 	if !s.answerLogin(s.adoptLogin()) {
-		s.out.add(r.AppendError(nil, failure.ProxyAlone.Error()))
+		s.out.add(r.AppendError(nil, s.explain(retry.Alone).Text))
 	}
 }
 

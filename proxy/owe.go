@@ -51,9 +51,9 @@ func needsValue(op *attune.Op) bool {
 
 // owe records the debts of a command that has failed. It returns the fault for the client, which must not say that the command
 // has no effect if it leaves a debt.
-func (s *session) owe(c *command) retry.Fault {
-	if failure.TookEffect(c.Fault()) {
-		return c.Fault()
+func (s *session) owe(c *command, why retry.Fault) retry.Fault {
+	if failure.TookEffect(why) {
+		return why
 	}
 	owes, sent := false, sync.OnceValue(s.sentAt)
 	for op := range protocol.OpsOf(c.request) {
@@ -73,10 +73,10 @@ func (s *session) owe(c *command) retry.Fault {
 		owes = owes || ok
 		s.out.debts = cmp.Or(written, s.out.debts)
 	}
-	if !owes || c.Fault().LeavesDoubt() {
-		return c.Fault()
+	if !owes || why.LeavesDoubt() {
+		return why
 	}
-	return retry.ParseFault(failure.RemovalOwed.Error() + ": " + strings.TrimPrefix(c.Fault().Text, "not executed: "))
+	return retry.ParseFault(failure.RemovalOwed.Error() + ": " + strings.TrimPrefix(why.Text, "not executed: "))
 }
 
 // forgive ends the debt for the key of an executed write, if that write has done away with the old value.

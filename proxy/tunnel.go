@@ -7,7 +7,6 @@ import (
 	"os"
 	"time"
 
-	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/internal/transport/rawio"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
@@ -40,7 +39,7 @@ func (s *session) tunnel() {
 		connected = err == nil
 	}
 	if !connected {
-		s.out.add(s.request.AppendError(nil, failure.ProxyAlone.Error()))
+		s.out.add(s.request.AppendError(nil, s.explain(retry.Alone).Text))
 		return
 	}
 	l := s.route.link
