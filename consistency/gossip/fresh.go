@@ -61,6 +61,12 @@ func (f *Freshness) Latest(c *attune.Call) bool {
 	return f.await(freshRead{c, func(t turnout) int { return t.members + t.unseen }})
 }
 
+// MayLack reports whether the version v may exist although [Freshness.Latest] has not brought it here. That barrier does not ask
+// a member that has stopped, which may have started again out of reach.
+func (f *Freshness) MayLack(v attune.Version) bool {
+	return len(f.e.Roster().Stopped) > 0 && !f.e.core.HasReached(v)
+}
+
 // Recent waits for the changes of the members that respond. Together with this one, they must form a quorum.
 func (f *Freshness) Recent(c *attune.Call) bool {
 	return f.await(freshRead{c, func(t turnout) int { return (t.members+t.unseen)/2 + 1 }})

@@ -79,6 +79,36 @@ func startBehindCut(w *world) {
 
 func TestSimStoppedMemberKeepsItsWrites(t *testing.T) { whileStopped(t, shape{}, startBehindCut) }
 
+// The barrier of a stronger read does not ask n3, so only the version that the read names shows that n1 lacks a write.
+func TestSimReadAfterAWriteOfAStoppedMember(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, durable: true}, func(w *world) {
+		set := func(key string) uint64 {
+			return w.do(w.n(3), history.Op{Kind: history.Set, Key: key, Value: "v"}).Version
+		}
+		readAfter := func(key string, version uint64, want string) {
+			got := w.do(w.n(1), history.Op{Kind: history.Get, Key: key, Read: history.ReadOptions{After: version}})
+			if !strings.Contains(got.String(), want) {
+				w.must(fmt.Errorf("get %s after %d: %v, want %v", key, version, got, want))
+			}
+		}
+		set("changed")
+		deleted := set("deleted")
+		w.do(w.n(3), history.Op{Kind: history.Delete, Key: "deleted"})
+		w.must(w.stop(w.n(3)))
+		w.partition(w.n(3))
+		w.start(w.n(3))
+		w.await("all are ready", w.allReady)
+		changed, added := set("changed"), set("added")
+		readAfter("deleted", deleted, "MISS")
+		readAfter("changed", changed, "too few replicas respond")
+		readAfter("added", added, "too few replicas respond")
+		w.heal()
+		w.await("the writes have arrived", func() error { return w.have([]string{"added"}, "v") })
+		readAfter("changed", changed, "HIT")
+		readAfter("added", added, "HIT")
+	})
+}
+
 // Neither expect nor the file cluster-size counts the stopped member.
 func TestSimStoppedMemberBeyondExpect(t *testing.T) {
 	everyLevel(t, gossipLevels, shape{controllers: 2, durable: true}, func(w *world) {

@@ -74,6 +74,14 @@ func (k *Core) Status() Status {
 	return st
 }
 
+// HasReached reports whether this member has the version v, or a later one from the same clock.
+func (k *Core) HasReached(v attune.Version) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	node := uint64(v) % hlc.Nodes
+	return node == k.clock.Node || v <= k.state.NodeUse()[node]
+}
+
 // Origin is the id of the member that issued a version; 0 if its node bits match no member, or several.
 func (k *Core) Origin(v attune.Version) (origin uint64) {
 	const bits = hlc.Nodes - 1
