@@ -102,3 +102,35 @@ func TestSimBarrierDoesNotWaitForTheDisk(t *testing.T) {
 		}
 	})
 }
+
+// Under steady writes, each append brings a follower the commit of the entry before it. Reads must see that entry, and need not
+// wait for the sync of the new one.
+func TestSimReadsAwaitNoSyncOfLaterWrites(t *testing.T) {
+	everyLevel(t, orderedLevels[:1], shape{controllers: 3, durable: true}, func(w *world) {
+		const syncTime = 60 * time.Millisecond
+		leader := w.leader(w.machines...)
+		items := w.fill(leader, "k", 1, "v")
+		for _, m := range w.machines {
+			m.disk.delay.Store(int64(syncTime))
+		}
+		end := time.Now().Add(2 * time.Second)
+		w.tasks.Go(func() {
+			c, err := history.Dial(w.target(leader), false, clientTimeout)
+			if err != nil {
+				w.t.Error(err)
+				return
+			}
+			defer c.Close()
+			for time.Now().Before(end) {
+				if out := c.Do(history.Op{Kind: history.Set, Key: "other", Value: "v"}, 0); out.Status != history.Stored {
+					w.t.Errorf("the set has %v", out)
+				}
+			}
+		})
+		for i := 0; time.Now().Before(end); i++ {
+			w.readsWithin(syncTime/3, w.machines[i%len(w.machines)], items, history.Hit)
+			time.Sleep(syncTime / 2)
+		}
+		time.Sleep(time.Second)
+	})
+}
