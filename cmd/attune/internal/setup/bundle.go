@@ -31,9 +31,12 @@ type bundle struct {
 	files map[string][]byte
 }
 
+// certificateFile returns the path of the certificate of the machine.
+func (b *bundle) certificateFile() string { return "certs/" + b.host + ".crt" }
+
 // certificateFiles returns the paths of the key and the certificate of the machine.
 func (b *bundle) certificateFiles() []string {
-	return []string{"certs/" + b.host + ".key", "certs/" + b.host + ".crt"}
+	return []string{"certs/" + b.host + ".key", b.certificateFile()}
 }
 
 // paths returns those of all files that b must have.

@@ -29,6 +29,9 @@ func (m *Machine) installController(b *bundle) error {
 	if err := m.checkCluster(b, installed, wasActive); err != nil {
 		return err
 	}
+	if err := m.checkAge(b); err != nil {
+		return err
+	}
 	c, err := m.newChange()
 	if err != nil {
 		return err
@@ -61,6 +64,19 @@ func (m *Machine) checkCluster(b *bundle, installed settings.Text, isActive bool
 		return fmt.Errorf("%s has the settings of another controller: first stop that controller, and remove its settings and its data", m.path(configFile))
 	case isActive && !isConfigured:
 		return fmt.Errorf("a controller with the default settings runs here, and would lose its items: first run systemctl stop %s", controllerUnit)
+	}
+	return nil
+}
+
+// checkAge returns an error if the machine has got a later tar than b, which would bring back an old certificate and an old list of machines.
+func (m *Machine) checkAge(b *bundle) error {
+	name := b.certificateFile()
+	installed, err := readIfAny(m.path(name))
+	if err != nil {
+		return err
+	}
+	if validFrom(b.files[name]).Before(validFrom(installed)) {
+		return fmt.Errorf("this tar is older than %s: install the newest one, or run attune init again", m.path(name))
 	}
 	return nil
 }

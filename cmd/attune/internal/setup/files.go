@@ -2,6 +2,7 @@ package setup
 
 import (
 	"bytes"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/files/userinput"
@@ -140,4 +142,17 @@ func shareCertificate(a, b []byte) bool {
 		}
 	}
 	return false
+}
+
+// validFrom returns the time from which the first certificate of a PEM file is valid, or the zero time if it has none.
+func validFrom(file []byte) time.Time {
+	block, _ := pem.Decode(file)
+	if block == nil {
+		return time.Time{}
+	}
+	certificate, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return time.Time{}
+	}
+	return certificate.NotBefore
 }

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 func must[T any](v T, err error) T {
@@ -238,6 +239,8 @@ func TestControllerIsInstalledAndRenewed(t *testing.T) {
 
 		writeText(m.path(usersFile), textOf(m.path(usersFile))+"revoke shop 20270108T120000.000Z\n")
 		writeText(m.path(configFile), strings.Replace(textOf(m.path(configFile)), "8GiB", "16GiB", 1))
+		former := d.tar("10.0.0.1")
+		time.Sleep(time.Hour)
 		if err := d.init(io.Discard, []string{"10.0.0.1", "10.0.0.2", "10.0.0.9"}, ""); err != nil {
 			t.Fatal(err)
 		}
@@ -245,6 +248,7 @@ func TestControllerIsInstalledAndRenewed(t *testing.T) {
 		m.wantFile(usersFile, 0o640, "revoke shop")
 		m.wantFile(configFile, 0o644, "16GiB", "join = 10.0.0.1,10.0.0.2,10.0.0.9\n")
 		m.wantFile("certs/10.0.0.1.key", 0o640, textOf(d.path("10.0.0.1.key")))
+		m.refuses(former, "", "this tar is older")
 	})
 }
 
