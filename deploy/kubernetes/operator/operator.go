@@ -121,10 +121,13 @@ func (r *Reconciler) advance(ctx context.Context, res *unstructured.Unstructured
 	s.Stale = s.Stale || changed
 	step := rollout.Next(s, goal)
 	if step.Phase == rollout.Ready {
-		if err := c.IssueLogins(ctx, s, a.Spec.Applications); err != nil {
-			return rollout.Step{}, err
+		// A missing login leaves the cluster ready, as it must go on scaling for the other applications.
+		noLogin := c.IssueLogins(ctx, s, a.Spec.Applications)
+		step, err := r.autoscale(ctx, res, a, s)
+		if noLogin != nil && step.Phase == rollout.Ready {
+			step.Message = noLogin.Error()
 		}
-		return r.autoscale(ctx, res, a, s)
+		return step, err
 	}
 	if done, err := c.Do(ctx, step, goal); err != nil {
 		step.Message += ": " + err.Error()
