@@ -28,6 +28,7 @@ func (n *Node) takeReport(r server.Inspection) {
 		r.RespondText("SERVER_ERROR " + err.Error())
 		return
 	}
+	r.ReserveForReports()
 	r.RespondText(protocol.ReportTaken)
 }
 

@@ -128,6 +128,17 @@ func TestProxyReportsItsCachedReads(t *testing.T) {
 	})
 }
 
+func TestStreamOfReportsIsNoClient(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		n := start(t, testConfig(t))
+		dialStream(t, n.Addrs()[0]).ask(reportOfAFailure, "OK\r\n")
+		if got := n.Clients(); got != 0 {
+			t.Errorf("%d connections are counted", got)
+		}
+	})
+}
+
 func TestReportSpeaksOnlyForItsLogin(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/test/attunetest"
 )
 
@@ -57,7 +58,7 @@ func startLoops(t testing.TB, cfg config.Config) *Server {
 	must(err)
 	gate := route.NewGate()
 	gate.Use(route.Single(sh))
-	srv := New(e, gate, func(c Inspection) { c.RespondText("ERROR") })
+	srv := New(e, gate, inspect)
 	t.Cleanup(func() {
 		srv.Close()
 		e.Cancel(nil)
@@ -67,6 +68,16 @@ func startLoops(t testing.TB, cfg config.Config) *Server {
 	must(srv.OpenUsers(t.Context()))
 	must(srv.OpenLoops(t.Context()))
 	return srv
+}
+
+// inspect takes any report, and knows no other command.
+func inspect(c Inspection) {
+	if c.Kind != protocol.Report {
+		c.RespondText("ERROR")
+		return
+	}
+	c.ReserveForReports()
+	c.RespondText(protocol.ReportTaken)
 }
 
 func dial(t *testing.T, srv *Server) net.Conn {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/attunekv/attune/internal/resource/budget"
@@ -72,6 +73,65 @@ func TestStreamsHaveTheirOwnLoginsAndCountAsConnections(t *testing.T) {
 		}
 		expect(t, user, "get k\r\n", "END\r\n")
 	}
+}
+
+const anyReport, reportTaken = "report {}\r\n", protocol.ReportTaken + "\r\n"
+
+func TestOnlySoManyStreamsOfATrunkReportWithoutCounting(t *testing.T) {
+	cfg := testConfig()
+	cfg.MaxConns, cfg.MaxConnsPerAddress = 2, 2 // the first stream of the trunk takes one
+	srv := start(t, cfg)
+	open := dialTrunk(t, srv)
+	counted := func(want int64) {
+		t.Helper()
+		attunetest.Eventually(t, "the connections are counted", func() bool { return srv.Stats().Open == want })
+	}
+	report := func() *mux.Stream {
+		t.Helper()
+		s := open()
+		expect(t, s, anyReport+anyReport, reportTaken+reportTaken)
+		return s
+	}
+	counted(1)
+	first := report()
+	for range maxReporters - 1 {
+		report()
+	}
+	counted(1)
+	expect(t, first, "delete k\r\n", "CLIENT_ERROR")
+
+	beyond := report()
+	expect(t, open(), "mn\r\n", "ERROR Too many open connections\r\n")
+	first.Close()
+	attunetest.Eventually(t, "the place of a closed reporter is taken", func() bool {
+		expect(t, beyond, anyReport, reportTaken)
+		return srv.Stats().Open == 1
+	})
+	expect(t, open(), "mn\r\n", "MN\r\n")
+	counted(2)
+}
+
+func TestDrainDoesNotWaitForAStreamOfReports(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := testConfig()
+		cfg.Listen, cfg.Hooks.Goroutines, cfg.DrainIdle, cfg.DrainTimeout = nil, true, time.Minute, time.Hour
+		srv := start(t, cfg)
+		socket := mux.NewSocket(dialPipe(srv))
+		expect(t, socket, protocol.TrunkCommand, protocol.TrunkResponse)
+		socket.SetDeadline(time.Time{})
+		stream, err := mux.Dial(t.Context(), mux.Conn{Conn: socket, Socket: socket}, &budget.New(0).Replies)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stream.Trunk().Wait()
+		defer stream.Trunk().Abort()
+		expect(t, stream, anyReport, reportTaken)
+		began := time.Now()
+		err = srv.Drain(t.Context(), func(time.Time) {})
+		if took := time.Since(began); err != nil || took > DrainGrace+2*time.Second { // the trunk outlasts its last stream
+			t.Errorf("the drain ends after %v with %v", took, err)
+		}
+	})
 }
 
 // A trunk stays open for a second after its last stream, and no connection is counted meanwhile.
