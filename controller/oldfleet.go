@@ -69,7 +69,7 @@ func (n *Node) useOldFleet(ctx context.Context, spec string) error {
 		return err
 	}
 	if !old.Waits() { // only the first one can wait, so commands have no former one to stop using
-		n.server.UseOldFleet(old)
+		n.server.Sessions().UseOldFleet(old)
 		n.gate.Router().UseOldFleet(old)
 	}
 	if former := n.old.Swap(old); former != nil {
@@ -114,6 +114,6 @@ func (n *Node) noteMovesOfPeers(c *cluster.Cluster) (changed <-chan struct{}) {
 			all = append(all, m.Move)
 		}
 	}
-	n.server.SetMovesOfPeers(all)
+	n.server.Sessions().SetMovesOfPeers(all)
 	return changed
 }

@@ -7,7 +7,7 @@ import (
 
 // enterWrites asks admission for the writes that are not answered, up to the one whose result will make the session wait
 // for its client. It returns false if the session has to wait.
-func (s *session) enterWrites() bool {
+func (s *Session) enterWrites() bool {
 	if s.dispatch.cluster == nil || s.ticket.Refused() {
 		return true
 	}
@@ -31,7 +31,7 @@ func (s *session) enterWrites() bool {
 }
 
 // mustReenter reports whether the current command is a write that has lost its admission.
-func (s *session) mustReenter(r *protocol.Request) bool {
+func (s *Session) mustReenter(r *protocol.Request) bool {
 	if !s.ticket.Interrupted() || r.Kind != protocol.Op || shard.IsRead(&r.Op) {
 		return false
 	}

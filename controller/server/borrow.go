@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// Every connection may have a batch of shard.BatchSize commands, and highWater bytes of results. If each batch costs a
+// Every connection may have a batch of shard.BatchSize commands, and HighWater bytes of results. If each batch costs a
 // round trip to a peer, a session borrows memory for a longer batch from the budget for replies. If that budget is used
 // up, the session takes more round trips.
 
@@ -28,7 +28,7 @@ var (
 
 // extendBatch reports whether the batch, which has at least maxBatch commands, can take another command. It grows the
 // batch if necessary and possible.
-func (s *session) extendBatch() bool {
+func (s *Session) extendBatch() bool {
 	w := s.work
 	switch {
 	case s.maxBatch < shard.BatchSize, w.small:
@@ -59,7 +59,7 @@ func (s *session) extendBatch() bool {
 
 // extendInput reports whether more input should be read before the batch is executed, because the last read may have
 // left input in the socket. If the input buffer is full, extendInput borrows a larger one.
-func (s *session) extendInput() bool {
+func (s *Session) extendInput() bool {
 	w := s.work
 	if !s.unread || s.client.secure || s.n == 0 || s.maxBatch < shard.BatchSize || !s.dispatch.batchesCostRoundTrips() {
 		return false

@@ -90,9 +90,9 @@ func classOf(op *attune.Op) class {
 	return classStore
 }
 
-// counters is one stripe of a controller's counters. Sessions are spread over stripes so that cores
+// Stripe is one stripe of a controller's counters. Sessions are spread over stripes so that cores
 // do not compete for cache lines; readers sum the stripes.
-type counters struct {
+type Stripe struct {
 	n       [numCounters]atomic.Uint64
 	latency [numClasses]struct {
 		buckets [kvadapter.LatencyBuckets]atomic.Uint64 // with the bucket bounds of telemetry.Latencies
@@ -102,13 +102,14 @@ type counters struct {
 	_ [64]byte
 }
 
+// Add adds n to a counter. Any goroutine may call it.
+func (s *Stripe) Add(c Counter, n int) { s.n[c].Add(uint64(n)) }
+
 // stripes are all counters of a controller.
-type stripes [numStripes]counters
+type stripes [NumStripes]Stripe
 
-// numStripes gives each event loop its own, up to that many cores.
-const numStripes = 64
-
-func (all *stripes) at(stripe int) *counters { return &all[stripe%numStripes] }
+// NumStripes gives each event loop its own, up to that many cores.
+const NumStripes = 64
 
 // latency adds up one class's histogram over the stripes.
 func (all *stripes) latency(c class) (buckets telemetry.Latencies, sum time.Duration) {
@@ -152,7 +153,7 @@ func (t *tally) commands() (n int) {
 }
 
 // flush adds the tally to the stripe. Each of its operations is counted with the duration took.
-func (t *tally) flush(c *counters, took time.Duration) {
+func (t *tally) flush(c *Stripe, took time.Duration) {
 	t.flushCounts(c)
 	us := uint64(max(took, 0) / time.Microsecond)
 	bucket := min(bits.Len64(us), kvadapter.LatencyBuckets-1)
@@ -166,7 +167,7 @@ func (t *tally) flush(c *counters, took time.Duration) {
 }
 
 // flushCounts adds the tally to the stripe, except the latencies, which are unknown until the responses are written.
-func (t *tally) flushCounts(c *counters) {
+func (t *tally) flushCounts(c *Stripe) {
 	for t.dirty != 0 {
 		i := bits.TrailingZeros32(t.dirty)
 		t.dirty &^= 1 << i

@@ -29,7 +29,6 @@ func newFailingBench(t *testing.T, err *error) *bench {
 	cfg.MaxItemSize = 1024
 	engine := enginetest.Hold(&cfg)
 	b := newBench(t, cfg)
-	b.s.exec.Call.Done = func() {}
 	b.answer = func() {
 		if call := <-engine.Asked; *err != nil {
 			call.Finish(*err)
@@ -51,8 +50,8 @@ func (b *bench) expect(in, reply string) {
 // expectEnd requires that a command closes the session, with that output.
 func (b *bench) expectEnd(in, last string) {
 	b.t.Helper()
-	b.s.received(copy(b.s.space(), in))
-	if w := b.s.step(b.now); w != wantClose || string(b.s.out.buf) != last {
+	b.s.Received(copy(b.s.Space(0), in))
+	if w := b.s.Step(b.now, nil); w != WantClose || string(b.s.out.buf) != last {
 		b.t.Fatalf("%q gets %q, want %q; the session wants %d", in, b.s.out.buf, last, w)
 	}
 }
@@ -75,7 +74,7 @@ func TestOnlyKeysOfMultiGetsFailAsMisses(t *testing.T) {
 		denied.s.setUser(&users.User{Prefixes: []string{"other:"}})
 		for cause, b := range map[string]*bench{"fails": newFailingBench(t, &failure.NoQuorum), "is denied": denied} {
 			b.feed(in)
-			counted := b.srv.Stats().Counters[FailedAsMiss] == 1
+			counted := b.shared.Totals()[FailedAsMiss] == 1
 			if (len(b.out) == 0) != silent || counted != silent {
 				t.Errorf("%q %s, and gets %q; counted: %v", in, cause, b.out, counted)
 			}
@@ -138,19 +137,19 @@ func TestWhatPrecedesAReset(t *testing.T) {
 		{"delete k noreply\r\nincr k 1\r\n", stopping, "", true},
 	} {
 		b := newBench(t, testConfig())
-		b.s.leave(b.now.Add(-time.Hour))
+		b.s.Dismiss()
 		b.expectEnd(c.in, c.atStop)
-		if b.s.dismissal.alert {
-			t.Errorf("%q gets an alert at a stop", c.in)
+		if end := b.s.Close(); end != EndWithReset {
+			t.Errorf("%q at a stop: the ending is %d", c.in, end)
 		}
 
-		b.s = b.srv.newSession(0)
-		b.srv.outage.check = func(*readrule.Rule, time.Duration) error { return failure.NoQuorum }
-		b.srv.outage.since.Store(new(b.now.Add(-DismissAfter)))
-		b.srv.outage.apart.Store(true)
+		b.s = b.open()
+		b.shared.outage.check = func(*readrule.Rule, time.Duration) error { return failure.NoQuorum }
+		b.shared.outage.since.Store(new(b.now.Add(-DismissAfter)))
+		b.shared.outage.apart.Store(true)
 		b.expectEnd(c.in, c.whenCutOff)
-		if b.s.dismissal.alert != c.alert {
-			t.Errorf("%q when cut off: alert is %v", c.in, b.s.dismissal.alert)
+		if end := b.s.Close(); end == EndOrderly || (end == EndWithAlert) != c.alert {
+			t.Errorf("%q when cut off: the ending is %d", c.in, end)
 		}
 	}
 }
@@ -160,31 +159,31 @@ func TestFailedNoReplyResetsAtAnUnfitController(t *testing.T) {
 	const write = "set k 0 0 1 noreply\r\nv\r\n"
 	expectReset := func(b *bench, in string) {
 		t.Helper()
-		b.s.received(copy(b.s.space(), in))
-		w := b.s.step(b.now)
-		for ; w == wantAnswer; w = b.s.step(b.now) {
+		b.s.Received(copy(b.s.Space(0), in))
+		w := b.s.Step(b.now, nil)
+		for ; w == WantAnswer; w = b.s.Step(b.now, nil) {
 			b.answer()
 		}
-		if w != wantClose || b.s.dismissal == nil || len(b.s.out.buf) > 0 {
+		if w != WantClose || b.s.dismissal == nil || len(b.s.out.buf) > 0 {
 			t.Errorf("%q gets %q and no reset; the session wants %d", in, b.s.out.buf, w)
 		}
 	}
 	for _, next := range []string{"", write, "get k\r\n", "incr k 1\r\n", "mn\r\n"} {
 		b := newFailingBench(t, &failure.DiskFull)
-		b.srv.outage.unfit.Store(true)
+		b.shared.outage.unfit.Store(true)
 		expectReset(b, write+next)
 	}
 	// The controller becomes unfit after the write has failed.
 	for _, next := range []string{write, "get k\r\n", "incr k 1\r\n"} {
 		b := newFailingBench(t, &failure.DiskFull)
 		b.expect(write, "")
-		b.srv.outage.unfit.Store(true)
+		b.shared.outage.unfit.Store(true)
 		expectReset(b, next)
 	}
 	// Other commands, and writes that succeed, keep their connection.
 	err := failure.DiskFull
 	b := newFailingBench(t, &err)
-	b.srv.outage.unfit.Store(true)
+	b.shared.outage.unfit.Store(true)
 	b.expect("delete k\r\n", "SERVER_ERROR "+err.Error()+"\r\n")
 	err = nil
 	b.expect(write+"mg k\r\n", "HD\r\n")

@@ -48,7 +48,7 @@ func (c *client) mayWrite(space *placement.Space) bool {
 	}
 	if c.user != nil {
 		for name := range strings.SplitSeq(space.ReadOnly, ",") {
-			if c.logins.users.Means(name, c.user) {
+			if c.logins.Users().Means(name, c.user) {
 				return false
 			}
 		}

@@ -4,7 +4,9 @@ import (
 	"math"
 	"time"
 
+	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/transport/pauses"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -12,17 +14,18 @@ import (
 // controllers, so a late write could undo newer ones, and is rejected. But a client does not give up a write with
 // noreply, nor would it learn of the rejection. Such a write is executed if the client is still connected.
 
-// socket is a connection, as far as a session looks at it after a pause.
-type socket interface {
-	// queued returns how many bytes have reached this machine and not the session, and whether the input goes on after
+// Socket is a connection, as far as a session looks at it after a pause.
+type Socket interface {
+	// Queued returns how many bytes have reached this machine and not the session, and whether the input goes on after
 	// them. It may stop counting at InputSize.
-	queued() (bytes int, connected bool)
+	Queued() (bytes int, connected bool)
 }
 
 // lateness tracks which part of a connection's input is late.
 type lateness struct {
-	pauses  *pauseCounter
-	socket  socket // nil for a session without a connection
+	env     *env.Env
+	pauses  *pauses.Detector
+	socket  Socket // nil for a session without a connection
 	noticed uint64 // the number of pauses that the other fields account for
 
 	until    int64 // a command is late if it begins before this position of the input
@@ -34,20 +37,35 @@ type lateness struct {
 	overrun bool
 }
 
-// noticePauses makes all present input late if the process was paused since the last call. It may be called while the
-// session waits for an engine.
-func (p *pipeline) noticePauses(now time.Time) { p.markLate(p.late.pauses.CountAt(now)) }
+// hasPeers reports whether clients may have continued at another controller.
+func (l *lateness) hasPeers() bool {
+	c := l.env.Cluster.Load()
+	return c != nil && c.HasPeers()
+}
 
-// markLate implements noticePauses, given the number of pauses so far.
+// NoticePauses makes all present input late if the process was paused since the last call. It may be called while the
+// session waits for an engine.
+func (in Input) NoticePauses(now time.Time) { in.p.markLate(in.p.late.pauses.CountAt(now)) }
+
+// SkipPauses makes a session without input take so many pauses for noticed, and reports whether it has.
+func (in Input) SkipPauses(pauses uint64) bool {
+	if in.p.work != nil {
+		return false
+	}
+	in.p.late.noticed = max(in.p.late.noticed, pauses)
+	return true
+}
+
+// markLate makes all present input late, unless that number of pauses was noticed before.
 func (p *pipeline) markLate(pauses uint64) {
 	if pauses != p.late.noticed {
-		p.markPresentInputLate(pauses)
+		Input{p}.MarkLate(pauses)
 	}
 }
 
-// markPresentInputLate is like markLate, even if that number of pauses was noticed before.
-func (p *pipeline) markPresentInputLate(pauses uint64) {
-	late := &p.late
+// MarkLate makes all present input late, even if the session has noticed that number of pauses before.
+func (in Input) MarkLate(pauses uint64) {
+	p, late := in.p, &in.p.late
 	late.noticed, late.commands = pauses, p.n
 	buffered := p.end - p.start
 	if p.big != nil {
@@ -57,10 +75,10 @@ func (p *pipeline) markPresentInputLate(pauses uint64) {
 	if late.socket == nil {
 		return
 	}
-	queued, connected := late.socket.queued()
+	queued, connected := late.socket.Queued()
 	late.until += int64(queued)
 	switch {
-	case !late.pauses.hasPeers():
+	case !late.hasPeers():
 		late.keepsNoReply = true
 	case late.overrun || buffered+queued >= InputSize:
 		late.overrun, late.keepsNoReply, late.until = true, false, math.MaxInt64
@@ -69,9 +87,9 @@ func (p *pipeline) markPresentInputLate(pauses uint64) {
 	}
 }
 
-// endLateInput makes all further input timely. It is for a socket that could give only an upper bound of its bytes.
-func (p *pipeline) endLateInput() {
-	if !p.late.overrun {
+// EndLate makes all further input timely. It is for a socket that could give only an upper bound of its bytes.
+func (in Input) EndLate() {
+	if p := in.p; !p.late.overrun {
 		p.late.until = min(p.late.until, p.total)
 	}
 }

@@ -74,9 +74,3 @@ func (f *loginFailures) lasting(now time.Time) map[string][]string {
 	}
 	return hosts
 }
-
-// FailingLogins returns the users whose logins keep failing, each with the sorted hosts that they come from. The host of a unix
-// socket is empty.
-func (srv *Server) FailingLogins() map[string][]string {
-	return srv.logins.failures.lasting(time.Now())
-}

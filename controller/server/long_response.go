@@ -7,22 +7,23 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// clientSocket tells what has become of the client of a long response.
-type clientSocket interface {
-	// hasDisconnected discards the pending input, and reports whether the client has closed at least its sending side.
-	hasDisconnected() bool
-	// isReset reports whether the client's machine has refused output. It may not know that behind TLS, or on a stream.
-	isReset() bool
+// Receiver tells what has become of the client of a long response.
+type Receiver interface {
+	// HasDisconnected discards the pending input, and reports whether the client has closed at least its sending side.
+	HasDisconnected() bool
+	// IsReset reports whether the client's machine has refused output. It may not know that behind TLS, or on a stream.
+	IsReset() bool
 }
 
-// stream writes a long response while it is produced.
-func (s *session) stream(w io.Writer, socket clientSocket) error {
+// Stream writes the long response for which Step has returned WantDetach, while it is produced. It may block. After an error,
+// the connection must be closed.
+func (s *Session) Stream(w io.Writer, socket Receiver) error {
 	answer, follows := s.detached, s.follows
 	s.detached, s.follows = nil, false
 	if follows { // it needs no buffer, and each proxy has one such session
 		return answer(s.sender(w, socket))
 	}
-	buf := make([]byte, 0, highWater)
+	buf := make([]byte, 0, HighWater)
 	flush := func() error {
 		n, err := w.Write(buf)
 		s.tally.add(BytesWritten, n)
@@ -31,7 +32,7 @@ func (s *session) stream(w io.Writer, socket clientSocket) error {
 	}
 	err := answer(func(line []byte) error {
 		buf = append(buf, line...)
-		if len(buf) < highWater-4<<10 {
+		if len(buf) < HighWater-4<<10 {
 			return nil
 		}
 		return flush()
@@ -43,7 +44,7 @@ func (s *session) stream(w io.Writer, socket clientSocket) error {
 }
 
 // sender returns the send function that [Inspection.Follow] passes to its producer.
-func (s *session) sender(w io.Writer, socket clientSocket) func([]byte) error {
+func (s *Session) sender(w io.Writer, socket Receiver) func([]byte) error {
 	outlastsInput := s.outlastsInput
 	s.outlastsInput = false
 	var hasBegun, hasEnded bool
@@ -52,7 +53,7 @@ func (s *session) sender(w io.Writer, socket clientSocket) func([]byte) error {
 			return nil
 		}
 		n, err := w.Write(lines)
-		s.counts.n[BytesWritten].Add(uint64(n))
+		s.counts.Add(BytesWritten, n)
 		return err
 	}
 	return func(lines []byte) error {
@@ -63,12 +64,12 @@ func (s *session) sender(w io.Writer, socket clientSocket) func([]byte) error {
 			return err
 		}
 		switch {
-		case s.env.Draining.Load(), hasEnded && socket.isReset():
+		case s.env.Draining.Load(), hasEnded && socket.IsReset():
 			return net.ErrClosed
 		case outlastsInput && !hasBegun: // these lines may be a refusal, which nothing follows
 			hasBegun = true
 			return nil
-		case hasEnded || !socket.hasDisconnected():
+		case hasEnded || !socket.HasDisconnected():
 			return nil
 		case !outlastsInput:
 			return net.ErrClosed

@@ -58,7 +58,7 @@ func (l *loop) balance() {
 	}
 	active := 0
 	for _, lc := range l.conns {
-		stream := lc.s.client.stream
+		stream := lc.stream
 		if stream == nil {
 			continue
 		}

@@ -17,7 +17,7 @@ func (l *loop) detach(lc *loopConn) {
 	lc.detached = true
 	if slices.Contains(l.served, lc) { // flushTallies must not touch it
 		l.served = slices.DeleteFunc(l.served, func(served *loopConn) bool { return served == lc })
-		lc.s.finish(time.Since(lc.since))
+		lc.s.Finish(time.Since(lc.since))
 	}
 	if lc.tls != nil {
 		lc.keepCipherIn()
@@ -27,15 +27,14 @@ func (l *loop) detach(lc *loopConn) {
 		if lc.tls != nil {
 			w = encryptingWriter{lc.tls, w}
 		}
-		lc.streamFailed = lc.s.stream(w, lc) != nil
+		lc.streamFailed = lc.s.Stream(w, lc) != nil
 		l.post(lc) // cannot fail: the loop does not end while lc counts as live
 	})
 }
 
-// passOnTrunk ends the session of a connection that has left the loop, and gives its socket to serveTrunk.
+// passOnTrunk gives the socket of a connection that has left the loop to serveTrunk.
 func (l *loop) passOnTrunk(lc *loopConn) {
 	_ = lc.wire.watch(noEvent) // that needs no resources
-	l.srv.endSession(lc.s)
 	l.srv.background.Go(func() {
 		socket, err := lc.wire.release()
 		if err != nil { // the proxy connects again
@@ -46,15 +45,17 @@ func (l *loop) passOnTrunk(lc *loopConn) {
 	})
 }
 
-var _ clientSocket = (*loopConn)(nil)
+var _ Receiver = (*loopConn)(nil)
 
-func (lc *loopConn) hasDisconnected() bool {
+// HasDisconnected implements [Receiver].
+func (lc *loopConn) HasDisconnected() bool {
 	var discarded [512]byte
 	_, err := lc.wire.read(discarded[:])
 	return err != nil && err != errWouldBlock
 }
 
-func (lc *loopConn) isReset() bool { return lc.wire.isReset() }
+// IsReset implements [Receiver].
+func (lc *loopConn) IsReset() bool { return lc.wire.isReset() }
 
 // detachedWriter writes to a detached connection, and waits if necessary.
 type detachedWriter struct {
@@ -71,7 +72,7 @@ func (w detachedWriter) Write(b []byte) (wrote int, err error) {
 		case err == nil:
 			wrote += n
 			last = time.Now()
-			if stream := w.lc.s.client.stream; stream != nil {
+			if stream := w.lc.stream; stream != nil {
 				stream.Trunk().Flush()
 			}
 		case err != errWouldBlock:

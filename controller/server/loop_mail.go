@@ -46,7 +46,7 @@ func (l *loop) post(lc *loopConn) bool {
 	return true
 }
 
-// answered is the Done callback of lc's session: it queues lc for its loop. The engine may call it
+// answered is [Conn.Answered]: it queues lc for its loop. The engine may call it
 // before its own call has returned to the loop, and after the loop has closed the connection.
 func (lc *loopConn) answered() {
 	l := lc.loop.Load()
@@ -56,6 +56,12 @@ func (lc *loopConn) answered() {
 		l.mail.answers = append(l.mail.answers, lc)
 		l.wakeLocked()
 	}
+}
+
+// interrupt has the loop close lc. Any goroutine may call it.
+func (lc *loopConn) interrupt() {
+	lc.interrupted.Store(true)
+	lc.answered()
 }
 
 // report queues an event of lc, and wakes the loop.

@@ -5,10 +5,10 @@ import "time"
 // After a pause, a socket tells at once which input has waited. A stream or a pump cannot, as the goroutines that deliver its input were
 // paused, too. So it is asked only when its session next has work, and after a short wait for these goroutines.
 
-var _ socket = (*loopConn)(nil)
+var _ Socket = (*loopConn)(nil)
 
-// queued counts the ciphertext of a TLS connection, which is longer than its plaintext.
-func (lc *loopConn) queued() (bytes int, connected bool) {
+// Queued implements [Socket]. It counts the ciphertext of a TLS connection, which is longer than its plaintext.
+func (lc *loopConn) Queued() (bytes int, connected bool) {
 	bytes, connected = lc.wire.queued()
 	if t := lc.tls; t != nil {
 		t.lateInSocket = bytes
@@ -29,7 +29,7 @@ func (l *loop) noticePauses() {
 	defer l.pauses.Store(n)
 	for _, lc := range l.conns {
 		if lc.isSocket() {
-			lc.s.noticePauses(l.now)
+			lc.s.Input().NoticePauses(l.now)
 		}
 	}
 }
@@ -49,9 +49,12 @@ func (l *loop) mayHaveLateInput(lc *loopConn) bool {
 
 // skipSettledPauses is called before a read. An idle session would have got input that has waited through a pause within settleTime.
 func (l *loop) skipSettledPauses(lc *loopConn) {
-	if l.mayHaveLateInput(lc) && lc.s.work == nil {
-		lc.pauses = max(lc.pauses, l.srv.pauses.settled())
-		lc.s.late.noticed = max(lc.s.late.noticed, lc.pauses)
+	if !l.mayHaveLateInput(lc) {
+		return
+	}
+	settled := max(lc.pauses, l.srv.pauses.settled())
+	if lc.s.Input().SkipPauses(settled) {
+		lc.pauses = settled
 	}
 }
 
@@ -60,7 +63,7 @@ func (l *loop) skipSettledPauses(lc *loopConn) {
 func (l *loop) awaitsDelivery(lc *loopConn) bool {
 	if lc.delayed {
 		lc.delayed = false
-		lc.s.markPresentInputLate(lc.pauses) // even if the session has noticed the pause: that was too early
+		lc.s.Input().MarkLate(lc.pauses) // even if the session has noticed the pause: that was too early
 	}
 	if !l.mayHaveLateInput(lc) {
 		return false

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"net"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -20,14 +19,7 @@ type observing struct {
 	connection uint64 // the connection's id in `stats conns`; 0 without a connection
 }
 
-// setClient records the addresses and the id of the session's connection.
-func (s *session) setClient(c net.Conn, info *connInfo) {
-	s.client.local, s.client.remote = c.LocalAddr().String(), c.RemoteAddr().String()
-	s.connection = info.id
-	s.nameClient()
-}
-
-func (s *session) nameClient() {
+func (s *Session) nameClient() {
 	user := ""
 	if s.client.user != nil {
 		user = s.client.user.Name
@@ -36,7 +28,7 @@ func (s *session) nameClient() {
 }
 
 // observe reports an op to attune top.
-func (s *session) observe(op *attune.Op, res *attune.Result) {
+func (s *Session) observe(op *attune.Op, res *attune.Result) {
 	if op.Verb != attune.Flush {
 		s.probe.Observe(op, res, s.exec.Now)
 		return
@@ -47,7 +39,7 @@ func (s *session) observe(op *attune.Op, res *attune.Result) {
 }
 
 // waitsFor returns what the session is waiting for, in the terms of attune top.
-func (s *session) waitsFor() top.Wait {
+func (s *Session) waitsFor() top.Wait {
 	switch s.pending {
 	case waitRead:
 		if s.exec.AwaitsBarrier() {
@@ -66,8 +58,8 @@ func (s *session) waitsFor() top.Wait {
 	return top.Queue
 }
 
-// finish counts the commands that were answered since its last call, with the time that they took.
-func (s *session) finish(took time.Duration) {
+// Finish counts the commands that were answered since its last call, with the time that they took.
+func (s *Session) Finish(took time.Duration) {
 	if s.probe.On() {
 		s.probe.Answered(s.tally.commands(), took)
 	}

@@ -1,15 +1,12 @@
 package server
 
 import (
-	"context"
 	"slices"
 	"sync/atomic"
 	"time"
 
-	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -36,30 +33,8 @@ type outage struct {
 	unfit atomic.Bool               // peers can probably execute the writes that fail here: see withNextReply
 }
 
-// WatchOutages makes the server dismiss clients as check says, unless reachesMajority returns true. While unfit returns
-// true, it also dismisses the clients whose writes with noreply fail. It returns when the controller ends.
-func (srv *Server) WatchOutages(check OutageFunc, reachesMajority func(context.Context) bool, unfit func() bool) {
-	o := &srv.outage
-	o.check = check // sessions read it only after since is set
-	strictest := readrule.Rule{Level: consistency.Linearizable, HasLevel: true}
-	for sleep.For(srv.env.Ctx, outageEvery) {
-		o.unfit.Store(unfit())
-		switch since := o.since.Load(); {
-		case check(&strictest, 0) == nil:
-			o.since.Store(nil)
-			o.apart.Store(false)
-		case since == nil:
-			o.since.Store(new(time.Now()))
-		case time.Since(*since) >= DismissAfter-reachTimeout:
-			ctx, cancel := context.WithTimeout(srv.env.Ctx, reachTimeout)
-			o.apart.Store(!reachesMajority(ctx))
-			cancel()
-		}
-	}
-}
-
 // whyCutOff returns why an outage dismisses the clients of the session's port, or else nil.
-func (s *session) whyCutOff(lasted time.Duration) error {
+func (s *Session) whyCutOff(lasted time.Duration) error {
 	if lasted < DismissAfter || !s.outage.apart.Load() || s.client.http || s.client.operator {
 		return nil
 	}
@@ -67,7 +42,7 @@ func (s *session) whyCutOff(lasted time.Duration) error {
 }
 
 // dismissForOutage dismisses the client at the first command of a new batch that an outage keeps from being executed.
-func (s *session) dismissForOutage(lasted time.Duration) {
+func (s *Session) dismissForOutage(lasted time.Duration) {
 	why := s.whyCutOff(lasted)
 	if why == nil {
 		return

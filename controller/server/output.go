@@ -1,14 +1,14 @@
 package server
 
-// highWater is how many bytes of responses a session buffers before it must write. It bounds the
+// HighWater is how many bytes of responses a session buffers before it must write. It bounds the
 // memory that a slow client can pin, give or take one response.
-const highWater = 64 << 10
+const HighWater = 64 << 10
 
-// lowWater replaces highWater while slow clients have used up the budget for replies.
+// lowWater replaces HighWater while slow clients have used up the budget for replies.
 const lowWater = 4 << 10
 
-// keepBuffer is the capacity, in bytes, of the largest response buffer that is reused.
-const keepBuffer = 2 * highWater
+// KeepBuffer is the capacity, in bytes, of the largest response buffer that is reused.
+const KeepBuffer = 2 * HighWater
 
 // output gathers responses until they are written in one system call. Small values are copied into buf. A large value
 // is not copied: it becomes a segment of its own.
@@ -81,7 +81,7 @@ func (o *output) release() {
 	}
 	clear(o.segs)
 	o.segs = o.segs[:0]
-	if cap(o.buf) > keepBuffer {
+	if cap(o.buf) > KeepBuffer {
 		o.buf = nil
 	} else {
 		o.buf = o.buf[:0]

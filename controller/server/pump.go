@@ -12,7 +12,7 @@ import (
 )
 
 // pump makes a wire of any [net.Conn], with a goroutine for each direction. It serves where a loop has no epoll: in the simulation,
-// and on systems other than Linux. It holds up to InputSize bytes of input and highWater bytes of output, and neither while it is idle.
+// and on systems other than Linux. It holds up to InputSize bytes of input and HighWater bytes of output, and neither while it is idle.
 type pump struct {
 	bufferedWire
 	srv              *Server
@@ -42,9 +42,12 @@ func (srv *Server) newPump(c net.Conn, report func(inDelivery bool)) *pump {
 	return p
 }
 
+// firstRead is the size of the buffer with which a pump waits for input, in bytes.
+const firstRead = 2 << 10
+
 // receive reads from the socket until that fails, or the pump is stopped.
 func (p *pump) receive() {
-	first := make([]byte, smallIn)
+	first := make([]byte, firstRead)
 	isBehind := false
 	for room := InputSize; room > 0; {
 		var input []byte
@@ -147,7 +150,7 @@ func (p *pump) TryWrite(segments [][]byte) (int, error) {
 	}
 	had := len(p.out)
 	for i, segment := range segments {
-		n := min(len(segment), highWater-len(p.out))
+		n := min(len(segment), HighWater-len(p.out))
 		p.out = append(p.out, segment[:n]...)
 		segments[i] = segment[n:]
 	}
@@ -183,7 +186,7 @@ func (p *pump) Notify(toWrite bool, ready func(inDelivery bool)) {
 func (p *pump) notifyLocked() {
 	isReady := len(p.in) > 0 || p.readErr != nil
 	if p.toWrite {
-		isReady = len(p.out) < highWater || p.writeErr != nil
+		isReady = len(p.out) < HighWater || p.writeErr != nil
 	}
 	if ready := p.ready; ready != nil && isReady {
 		p.ready = nil

@@ -60,3 +60,24 @@ func TestDrainEndsAClosedPumpWhoseClientDoesNotRead(t *testing.T) {
 		}
 	})
 }
+
+func TestDrainServesAConnectionForItsGraceAndThenDismissesIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const write = "set k 0 0 1\r\nv\r\n"
+		cfg := testConfig()
+		cfg.Listen, cfg.Hooks.Goroutines = nil, true
+		srv := start(t, cfg)
+		client := dialPipe(srv)
+		defer client.Close()
+		expect(t, client, write, "STORED\r\n")
+		drained := make(chan error, 1)
+		go func() { drained <- srv.Drain(t.Context(), func(time.Time) {}) }()
+		time.Sleep(DrainGrace * 3 / 4)
+		expect(t, client, write, "STORED\r\n")
+		time.Sleep(DrainGrace / 2)
+		expect(t, client, write, "SERVER_ERROR not ready: this controller is stopping\r\n")
+		if err := <-drained; err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -7,25 +7,25 @@ import (
 	"github.com/attunekv/attune/controller/shard"
 )
 
-// The results of a routed batch wait in memory until the client reads them. A session has highWater bytes for
+// The results of a routed batch wait in memory until the client reads them. A session has HighWater bytes for
 // them, and borrows more from the budget for replies.
 
 // leastValue is the smallest size, in bytes, that a session expects a value to have.
-const leastValue = highWater / shard.BatchSize
+const leastValue = HighWater / shard.BatchSize
 
 // planResults borrows memory for the results of the given number of commands that return values. It returns how many of
 // these commands fit, at least one unless there are none, and the allowance of each in bytes.
 func (d *dispatcher) planResults(values int) (admitted, each int) {
 	kept := d.routedBatch.Bytes()
 	expected := max(d.valueSize, leastValue)
-	lacking := kept + min(values*expected, route.MaxResults) - highWater - d.forResults
+	lacking := kept + min(values*expected, route.MaxResults) - HighWater - d.forResults
 	if lacking > 0 && d.batchesCostRoundTrips() {
 		more := min(lacking, max(d.commands.memory.Borrowable(), 0)/2)
 		if d.commands.memory.Borrow(more) {
 			d.forResults += more
 		}
 	}
-	free := max(highWater+d.forResults-kept, 0)
+	free := max(HighWater+d.forResults-kept, 0)
 	admitted = min(values, max(free/expected, 1))
 	return admitted, free / max(admitted, 1)
 }
@@ -37,7 +37,7 @@ func (d *dispatcher) repayResults() {
 	}
 	needed := 0
 	if d.routedBatch != nil {
-		needed = min(max(d.routedBatch.Bytes()-highWater, 0), d.forResults)
+		needed = min(max(d.routedBatch.Bytes()-HighWater, 0), d.forResults)
 	}
 	d.commands.memory.Repay(d.forResults - needed)
 	d.forResults = needed

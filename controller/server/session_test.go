@@ -16,10 +16,10 @@ import (
 
 // bench is a session without a connection.
 type bench struct {
-	srv *Server
-	s   *session
-	t   testing.TB
-	out []byte
+	shared *Shared
+	s      *Session
+	t      testing.TB
+	out    []byte
 	// writes counts how often a driver would have written to the socket.
 	writes int
 	now    time.Time // as a loop reads it, once for many sessions
@@ -28,34 +28,39 @@ type bench struct {
 }
 
 func newBench(t testing.TB, cfg config.Config) *bench {
-	srv := start(t, cfg)
-	return &bench{srv: srv, s: srv.newSession(0), t: t, now: time.Now()}
+	b := &bench{shared: start(t, cfg).sessions, t: t, now: time.Now()}
+	b.s = b.open()
+	return b
+}
+
+func (b *bench) open() *Session {
+	return b.shared.Open(0, Conn{Answered: func() {}, Interrupt: func() {}})
 }
 
 // feed gives the session bytes and takes what it answers, as a driver would.
 func (b *bench) feed(in string) {
 	b.out = b.out[:0]
 	for {
-		n := copy(b.s.space(), in)
+		n := copy(b.s.Space(0), in)
 		in = in[n:]
-		b.s.received(n)
+		b.s.Received(n)
 		for {
-			w := b.s.step(b.now)
-			if w == wantAnswer {
+			w := b.s.Step(b.now, nil)
+			if w == WantAnswer {
 				b.answer()
 				continue
 			}
-			if b.s.out.size > 0 {
-				for _, seg := range b.s.out.take() {
+			if segments, size, _ := b.s.TakeOutput(); size > 0 {
+				for _, seg := range segments {
 					b.out = append(b.out, seg...)
 				}
-				b.s.out.release()
+				b.s.ReleaseOutput()
 				b.writes++
 			}
-			if w == wantInput {
+			if w == WantInput {
 				break
 			}
-			if w != wantOutput {
+			if w != WantOutput {
 				b.t.Fatalf("the session wants %d", w)
 			}
 		}
@@ -63,7 +68,7 @@ func (b *bench) feed(in string) {
 			break
 		}
 	}
-	b.s.release()
+	b.s.AwaitClient(0)
 }
 
 // hotRequest is one of the hot path. A reply that is "" is not compared.
@@ -124,7 +129,7 @@ func TestHotPathDoesNotAllocate(t *testing.T) {
 func TestLargeValueAndItsEndAreOneWrite(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, testConfig())
-	value := strings.Repeat("v", 2*highWater)
+	value := strings.Repeat("v", 2*HighWater)
 	b.feed(fmt.Sprintf("set k 0 0 %d\r\n%s\r\n", len(value), value))
 	for request, writes := range map[string]int{"get k\r\n": 1, "mg k v q\r\nmn\r\n": 1, "get k k k\r\n": 3} {
 		b.writes = 0
@@ -135,7 +140,7 @@ func TestLargeValueAndItsEndAreOneWrite(t *testing.T) {
 	}
 }
 
-func TestLeavingSessionServesAndThenDismisses(t *testing.T) {
+func TestDismissedSessionExecutesOnlyWritesWithNoReply(t *testing.T) {
 	t.Parallel()
 	const refusal = "SERVER_ERROR not ready: this controller is stopping\r\n"
 	large := strings.Repeat("v", 100_000)
@@ -150,19 +155,17 @@ func TestLeavingSessionServesAndThenDismisses(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := newBench(t, testConfig())
-			b.s.leave(b.now.Add(time.Hour))
 			b.feed("set k 0 0 3\r\nold\r\n")
-			b.s.servesUntil = b.now
-			b.s.leave(b.now)
+			b.s.Dismiss()
 			b.feed("set n 0 0 1 noreply\r\n0\r\n")
 			var out []byte
-			w := wantInput
+			w := WantInput
 			for in := c.in; len(in) > 0; {
-				n := copy(b.s.space(), in)
+				n := copy(b.s.Space(0), in)
 				in = in[n:]
-				b.s.received(n)
-				w = b.s.step(b.now)
-				if w == wantClose && len(in) > 0 {
+				b.s.Received(n)
+				w = b.s.Step(b.now, nil)
+				if w == WantClose && len(in) > 0 {
 					t.Fatalf("it closes with %d bytes to come", len(in))
 				}
 				for _, seg := range b.s.out.take() {
@@ -170,10 +173,10 @@ func TestLeavingSessionServesAndThenDismisses(t *testing.T) {
 				}
 				b.s.out.release()
 			}
-			if string(out) != c.reply || w != wantClose {
-				t.Errorf("%.200q, then %d; want %.200q, then %d", out, w, c.reply, wantClose)
+			if string(out) != c.reply || w != WantClose {
+				t.Errorf("%.200q, then %d; want %.200q, then %d", out, w, c.reply, WantClose)
 			}
-			b.s = b.srv.newSession(0)
+			b.s = b.open()
 			b.feed("get k n\r\n")
 			if want := "VALUE k 0 3\r\nold\r\nVALUE n 0 1\r\n0\r\nEND\r\n"; string(b.out) != want {
 				t.Errorf("afterwards there is %q, want %q", b.out, want)
@@ -246,8 +249,8 @@ func TestIdleSessionHoldsNothing(t *testing.T) {
 	b := newBench(t, testConfig())
 	b.feed("set s 0 0 1\r\nx\r\nset big 0 0 50000\r\n" + strings.Repeat("v", 50_000) + "\r\nget s big s big none\r\nmg big v\r\n")
 	b.feed("get " + strings.Repeat("s big ", 40) + "\r\nset big 0 0 60000\r\n" + strings.Repeat("v", 60_000) + "\r\n")
-	if s := b.s; !s.idle() || s.work != nil || s.big != nil || s.out.buf != nil || len(s.out.segs) > 0 {
-		t.Errorf("idle %v, workspace %v, big %d, reply buffer %d", s.idle(), s.work != nil, len(s.big), cap(s.out.buf))
+	if s := b.s; !s.Idle() || s.work != nil || s.big != nil || s.out.buf != nil || len(s.out.segs) > 0 {
+		t.Errorf("idle %v, workspace %v, big %d, reply buffer %d", s.Idle(), s.work != nil, len(s.big), cap(s.out.buf))
 	}
 	for _, seg := range b.s.out.segs[:cap(b.s.out.segs)] {
 		if seg != nil {
@@ -255,16 +258,16 @@ func TestIdleSessionHoldsNothing(t *testing.T) {
 		}
 	}
 	b.feed("get s")
-	if b.s.idle() {
+	if b.s.Idle() {
 		t.Error("idle in the middle of a command")
 	}
 }
 
 func TestCommandsCountBeforeTheirResponsesAreWritten(t *testing.T) {
 	b := newBench(t, testConfig())
-	b.s.received(copy(b.s.space(), "get k\r\n"))
-	b.s.step(b.now)
-	if got := b.srv.stripes.total(CmdGet); got != 1 {
+	b.s.Received(copy(b.s.Space(0), "get k\r\n"))
+	b.s.Step(b.now, nil)
+	if got := b.shared.stripes.total(CmdGet); got != 1 {
 		t.Errorf("%d gets are counted", got)
 	}
 }

@@ -68,9 +68,9 @@ func TestEveryRequestMayBeAnsweredLater(t *testing.T) {
 				}
 			}
 			b.feed("set a 0 0 1\r\n1\r\nset lost 0 0 4\r\ngone\r\n")
-			sh := b.srv.gate.Table().Root
+			sh := b.shared.gate.Table().Root
 			key := attune.Key{Text: []byte("lost")}
-			b.srv.gate.Table().Route(&key)
+			b.shared.gate.Table().Route(&key)
 			if err := sh.Backend.Delete(t.Context(), key); err != nil {
 				t.Fatal(err)
 			}
@@ -87,7 +87,7 @@ func TestEveryRequestMayBeAnsweredLater(t *testing.T) {
 			if string(b.out) != c.reply {
 				t.Errorf("%q\nwant %q", b.out, c.reply)
 			}
-			if !b.s.idle() || b.s.work != nil || b.s.exec.Call.Ops != nil || b.s.exec.Call.Res != nil {
+			if !b.s.Idle() || b.s.work != nil || b.s.exec.Call.Ops != nil || b.s.exec.Call.Res != nil {
 				t.Error("holds on to something")
 			}
 		})
@@ -189,10 +189,10 @@ func TestHeldCommandsTimeOut(t *testing.T) {
 	} {
 		b := newBench(t, cfg)
 		b.s.dispatch.cluster, b.s.exec.Call.Done = new(cluster.Cluster), func() {}
-		b.srv.gate.Set(route.GateHolding, nil)
+		b.shared.gate.Set(route.GateHolding, nil)
 		b.answer = func() {
 			b.now = b.now.Add(held)
-			b.srv.gate.Set(route.GateOpen, nil)
+			b.shared.gate.Set(route.GateOpen, nil)
 		}
 		b.feed("ms k 1\r\n1\r\n")
 		got := string(b.out)

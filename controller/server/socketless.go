@@ -5,19 +5,25 @@ import (
 	"time"
 )
 
-// socketless returns a session without a connection, and the channel to pass to [session.runAlone].
-func (srv *Server) socketless(stripe int) (*session, <-chan struct{}) {
-	s, answered := srv.newSession(stripe), make(chan struct{}, 1)
-	s.exec.Call.Done = func() { answered <- struct{}{} }
-	s.offersLogin = false
-	return s, answered
+// Socketless is a session without a connection, which drives itself. It serves one call of ExecuteHTTP or Trace, and must then be closed.
+type Socketless struct {
+	*Session
+	done chan struct{} // gets a value for each WantAnswer
 }
 
-// runAlone executes all input of a session without a connection. It reports whether the session stays open.
-func (s *session) runAlone(reply *captured, answered <-chan struct{}) bool {
+// OpenSocketless returns a session without a connection. stripe is as in Open, and pauses as in [Conn].
+func (sh *Shared) OpenSocketless(stripe int, pauses uint64) Socketless {
+	s, done := sh.newSession(stripe, pauses), make(chan struct{}, 1)
+	s.exec.Call.Done = func() { done <- struct{}{} }
+	s.offersLogin = false
+	return Socketless{s, done}
+}
+
+// runAlone executes all input. It reports whether the session stays open.
+func (s Socketless) runAlone(reply *captured) bool {
 	for {
-		w := s.step(time.Now())
-		if s.out.size > 0 && w != wantAnswer {
+		w := s.Step(time.Now(), nil)
+		if s.out.size > 0 && w != WantAnswer {
 			s.tally.add(BytesWritten, s.out.size)
 			for _, segment := range s.out.take() {
 				reply.Write(segment)
@@ -25,21 +31,21 @@ func (s *session) runAlone(reply *captured, answered <-chan struct{}) bool {
 			s.out.release()
 		}
 		switch w {
-		case wantInput:
+		case WantInput:
 			return true
-		case wantClose:
+		case WantClose:
 			return false
-		case wantMore:
-			s.received(0)
-		case wantAnswer:
+		case WantMore:
+			s.Received(0)
+		case WantAnswer:
 			select {
-			case <-answered:
-				s.noticePauses(time.Now())
+			case <-s.done:
+				s.Input().NoticePauses(time.Now())
 			case <-s.env.Ctx.Done(): // the drain has ended, even if the engine has not responded
 				return false
 			}
-		case wantDetach:
-			if s.stream(reply, reply) != nil {
+		case WantDetach:
+			if s.Stream(reply, reply) != nil {
 				return false
 			}
 		}
@@ -53,11 +59,11 @@ type captured struct {
 	dropped int
 }
 
-var _ clientSocket = (*captured)(nil)
+var _ Receiver = (*captured)(nil)
 
 // An endless response ends after its first lines.
-func (*captured) hasDisconnected() bool { return true }
-func (*captured) isReset() bool         { return true }
+func (*captured) HasDisconnected() bool { return true }
+func (*captured) IsReset() bool         { return true }
 
 func (c *captured) Write(b []byte) (int, error) {
 	kept := b

@@ -11,7 +11,7 @@ import (
 
 // Stats are the statistics of a server. Event counts are totals since the server started.
 type Stats struct {
-	Counters [numCounters]uint64 // indexed by Counter
+	Counters Totals
 	// Open is the number of open connections. Accepted, Rejected and IdleClosed count the connections that were
 	// accepted, rejected, and closed by idle-timeout.
 	Open                           int64
@@ -28,12 +28,9 @@ func (srv *Server) Stats() Stats {
 	st := Stats{
 		Open: srv.counts.open.Load(), Accepted: srv.counts.accepted.Load(), Rejected: srv.counts.rejected.Load(), IdleClosed: srv.counts.idle.Load(),
 		FullHandshakes: srv.handshakes.full.Load(), FailedHandshakes: srv.handshakes.failed.Load(),
-		Logins: srv.logins.ok.Load(), FailedLogins: srv.logins.wrong.Load(),
+		Counters: srv.sessions.Totals(),
 	}
-	for c := range numCounters {
-		st.Counters[c] = srv.stripes.total(c)
-	}
-	st.Counters[GetExpired] = srv.env.ExpiredReads.Load() // counted by executors, including reads forwarded by peers
+	st.Logins, st.FailedLogins = srv.logins.Totals()
 	return st
 }
 
@@ -50,21 +47,8 @@ func (st Stats) Since(earlier Stats) Stats {
 
 // Counts returns the statistics that the web page shows.
 func (srv *Server) Counts() telemetry.Counts {
-	c := telemetry.Counts{
-		Hits: srv.stripes.total(GetHits), Misses: srv.stripes.total(GetMisses),
-		Failed:      srv.stripes.total(BackendErrors) + srv.stripes.total(StoreNoMemory),
-		Connections: srv.counts.open.Load(),
-	}
-	for i := range numClasses {
-		of := &c.Writes
-		if i == classGet {
-			of = &c.Reads
-		}
-		buckets, _ := srv.stripes.latency(i)
-		for b := range of {
-			of[b] += buckets[b]
-		}
-	}
+	c := srv.sessions.Counts()
+	c.Connections = srv.counts.open.Load()
 	return c
 }
 

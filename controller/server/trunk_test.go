@@ -11,7 +11,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"unsafe"
 
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/internal/transport/mux"
 	"github.com/attunekv/attune/protocol"
@@ -165,11 +168,16 @@ func TestStalledStreamSpillsItsResponse(t *testing.T) {
 	response := "VALUE k 0 910000\r\n" + value + "\r\nEND\r\n"
 	stalled, other := open(), open()
 	expect(t, stalled, "set k 0 0 910000\r\n"+value+"\r\n", "STORED\r\n")
+	const workspace = InputSize + shard.BatchSize*unsafe.Sizeof(struct {
+		protocol.Request
+		op     attune.Op
+		result attune.Result
+	}{})
 	b := srv.env.Budget
 	b.Replies.SetLimit(-1)
 	expect(t, stalled, "gat 0 k\r\ngat 0 k\r\n", "") // its value is a copy
 	attunetest.Eventually(t, "the response has left the memory", func() bool {
-		return b.Spill.Used() > 0 && b.Replies.Used() <= int64(unsentPiece+workspaceCost)
+		return b.Spill.Used() > 0 && b.Replies.Used() <= int64(unsentPiece+workspace)
 	})
 	expect(t, other, "get k\r\n", response)
 	expect(t, stalled, "", response+response)

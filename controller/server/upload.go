@@ -10,7 +10,7 @@ import (
 
 // beginUpload makes the session receive the data block of r; head is the part that has already arrived. If the session
 // has to wait for memory, s.pending is set to waitUpload instead, and r is parsed again later.
-func (s *session) beginUpload(r *protocol.Request, head []byte) {
+func (s *Session) beginUpload(r *protocol.Request, head []byte) {
 	size := r.Body + r.Trailer
 	if r.Kind == protocol.Op && !s.ticket.EnterUpload(size, s.exec.Turn) {
 		s.pending = waitUpload
@@ -26,7 +26,7 @@ func (s *session) beginUpload(r *protocol.Request, head []byte) {
 }
 
 // continueUpload completes the command if its whole data block has arrived, and reports whether it has.
-func (s *session) continueUpload() bool {
+func (s *Session) continueUpload() bool {
 	if s.bigFilled < len(s.big) {
 		s.ticket.Receiving(s.interrupt, s.exec.Turn)
 		return false

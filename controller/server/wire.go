@@ -9,7 +9,8 @@ import (
 
 // wire is a connection as its loop uses it: a socket in epoll, a stream of a trunk, or a pump. Only awaitRoom and release wait.
 type wire interface {
-	socket
+	// queued is [Socket.Queued], without regard to TLS.
+	queued() (bytes int, connected bool)
 	// read returns some input, or errWouldBlock, or why no further input follows.
 	read(b []byte) (int, error)
 	// write takes some of segments and returns the rest, or returns errWouldBlock, or why it takes no further output. It may
@@ -20,7 +21,7 @@ type wire interface {
 	watch(event) error
 	// awaitRoom is for a detached connection. It returns once write may succeed, and otherwise within a short time.
 	awaitRoom()
-	// isReset is as in [clientSocket].
+	// isReset is [Receiver.IsReset].
 	isReset() bool
 	// close ends the connection, and calls onClose when that is done.
 	close(how ending, onClose func())

@@ -16,15 +16,15 @@ import (
 
 // openLogins returns a function that logs in as a, from one address.
 func openLogins(t *testing.T, file string) (logIn func(password string) bool) {
-	l := new(logins)
-	if err := l.open(file, zap.NewNop(), func() {}); err != nil {
+	l := new(Logins)
+	if err := l.Open(file, zap.NewNop(), func() {}); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(l.close)
+	t.Cleanup(l.Close)
 	return func(password string) bool {
-		user, sure := l.quick("here:1", []byte("a"), []byte(password))
+		user, sure := l.Quick("here:1", []byte("a"), []byte(password))
 		if !sure {
-			user, _ = l.check("here:1", []byte("a"), []byte(password), func() bool { return false })
+			user, _ = l.Check("here:1", []byte("a"), []byte(password), func() bool { return false })
 		}
 		return user != nil
 	}
@@ -108,11 +108,11 @@ func TestGuessesAreSlow(t *testing.T) {
 func TestFailedLoginsWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var l logins
-		if err := l.open(authFile(t, "a:x", "b:x"), zap.NewNop(), func() {}); err != nil {
+		var l Logins
+		if err := l.Open(authFile(t, "a:x", "b:x"), zap.NewNop(), func() {}); err != nil {
 			t.Fatal(err)
 		}
-		defer l.close()
+		defer l.Close()
 		for _, c := range []struct {
 			remote, name, password string
 			ok                     bool
@@ -125,9 +125,9 @@ func TestFailedLoginsWait(t *testing.T) {
 			{"here:4", "a", "x", true, 0},
 		} {
 			began := time.Now()
-			user, sure := l.quick(c.remote, []byte(c.name), []byte(c.password))
+			user, sure := l.Quick(c.remote, []byte(c.name), []byte(c.password))
 			if !sure {
-				user, _ = l.check(c.remote, []byte(c.name), []byte(c.password), func() bool { return false })
+				user, _ = l.Check(c.remote, []byte(c.name), []byte(c.password), func() bool { return false })
 			}
 			if took := time.Since(began); (user != nil) != c.ok || took != c.wait {
 				t.Errorf("%+v: user %v after %v", c, user, took)
