@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/controller/server"
+	"github.com/attunekv/attune/controller/session"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/test/attunetest"
@@ -119,7 +119,7 @@ func TestSlowReadersOfShardsAreBounded(t *testing.T) {
 	attunetest.Eventually(t, "the sockets are full", func() bool {
 		time.Sleep(100 * time.Millisecond)
 		last := written
-		written = nodes[0].server.Stats().Counters[server.BytesWritten]
+		written = nodes[0].server.Stats().Counters[session.BytesWritten]
 		return written == last && nodes[1].gate.Router().Executing()+nodes[2].gate.Router().Executing() == 0
 	})
 	bound := nodes[0].env.Budget.Replies.Limit() + slow*size/3

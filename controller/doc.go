@@ -4,7 +4,7 @@
 // A [Node] connects the packages below this one, opens and closes them, and reports on them. Each part receives only
 // what it uses: other parts, a function, or the env with the settings, the log and the lifetime of the controller. The
 // only client commands that reach the Node are commands about the controller as a whole, such as stats, which arrive
-// through a [server.Inspector].
+// through a [session.Inspector].
 //
 //	controller.go  opens the parts in order, and closes them in reverse
 //	config.go      the configuration; reload.go: changes to it while the node runs
@@ -27,7 +27,9 @@
 //
 //	admin     the HTTP API and the web page for operators
 //	describe  fills the status of the controller
-//	server    listeners, event loops, TLS, logins, and the sessions of clients
+//	server    listeners, event loops and TLS: the I/O of clients
+//	session   what the commands of a connection do
+//	login     checks the passwords of clients
 //	sharding  the control plane: the shard map, local replicas, migrations and resharding
 //	route     the gate, the routing table, batches for several shards, and forwarding to peers
 //	warmfrom  takeover from running memcached servers
@@ -39,13 +41,13 @@
 //	config    the settings, and their validation
 //	readrule  what a port or a request demands of a read
 //
-// Packages server and sharding never import each other: sharding affects commands only by publishing routing tables
+// Packages server and session never import sharding, nor the reverse: it affects commands only by publishing routing tables
 // and by closing the gate. Package backendcheck, which shard uses, finds setups of servers with fewer copies than they
 // seem to have. Package enginetest is for tests only.
 //
 // # The path of a sharded set
 //
-//  1. server: An event loop reads from the socket and calls session.step, which parses the command into a batch.
+//  1. server: An event loop reads from the socket and calls [session.Session.Step], which parses the command.
 //  2. route: The session passes the [route.Gate], and looks up the shard of the key in the [route.Table].
 //  3. route: If the batch is for one local shard, the session executes it itself. Otherwise a [route.Batch] divides
 //     it by shard, and forwards each remote part to a holder, where [route.Router.ServeExecute] receives it.
@@ -57,5 +59,5 @@
 //  6. server: The result, from the engine or in the holder's response, wakes the session. It appends STORED to its
 //     output, and the loop writes that to the socket.
 //
-// The package comments of server, route and shard describe these steps in detail.
+// The package comments of server, session, route and shard describe these steps in detail.
 package controller

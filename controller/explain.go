@@ -3,7 +3,7 @@ package controller
 import (
 	"fmt"
 
-	"github.com/attunekv/attune/controller/server"
+	"github.com/attunekv/attune/controller/session"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/protocol"
@@ -11,7 +11,7 @@ import (
 
 // explain answers `stats explain KEY`, which is /explain under the namespace and the rights of a client. As a section of the
 // statistics, it passes any proxy.
-func (n *Node) explain(r server.Inspection) {
+func (n *Node) explain(r session.Inspection) {
 	if len(r.Args) != 2 || len(r.Args[1]) > protocol.MaxKey {
 		r.RespondText("CLIENT_ERROR usage: stats explain KEY")
 		return

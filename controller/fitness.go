@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/controller/server"
+	"github.com/attunekv/attune/controller/session"
 )
 
 // fitness decides whether clients would be better off at the peers of a controller. One goroutine uses it.
@@ -35,5 +35,5 @@ func (f *fitness) unfit() bool {
 		f.since = time.Now()
 	}
 	// In an election no controller is ready, but the announcements of the peers take a while to say so.
-	return time.Since(f.since) >= server.DismissAfter
+	return time.Since(f.since) >= session.DismissAfter
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/enginetest"
-	"github.com/attunekv/attune/controller/server"
+	"github.com/attunekv/attune/controller/session"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )
@@ -116,7 +116,7 @@ func TestGatewayHasTheItemsOfMemcacheClients(t *testing.T) {
 		h.want(200, "DELETE", "k", "", "If-Match: "+second)
 		h.want(404, "DELETE", "k", "")
 
-		for _, size := range []int{0, 1, server.InputSize, cfg.MaxItemSize} {
+		for _, size := range []int{0, 1, session.InputSize, cfg.MaxItemSize} {
 			value := string(pattern(size, size))
 			h.want(200, "PUT", "k", value)
 			h.want(413, "PUT", "k", strings.Repeat("x", cfg.MaxItemSize+1), "Expect: 100-continue")

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/controller/server"
+	"github.com/attunekv/attune/controller/session"
 	"github.com/attunekv/attune/test/attunetest"
 )
 
@@ -21,7 +21,7 @@ func TestLargeValues(t *testing.T) {
 	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))
-		for i, size := range []int{32<<10 - 2, 32<<10 - 1, 32 << 10, 32<<10 + 1, server.InputSize - 1, server.InputSize, server.InputSize + 1, 64 << 10, 1<<20 - 1, 1 << 20} {
+		for i, size := range []int{32<<10 - 2, 32<<10 - 1, 32 << 10, 32<<10 + 1, session.InputSize - 1, session.InputSize, session.InputSize + 1, 64 << 10, 1<<20 - 1, 1 << 20} {
 			// Something small behind and before each, all in one write.
 			key, v := fmt.Sprint("k", size), pattern(size, i)
 			c.ask(fmt.Sprintf("set s 0 0 1\r\n%d\r\nset %s 3 0 %d\r\n%s\r\nget s\r\nget %s s %s\r\nmn\r\n", i, key, size, v, key, key),
@@ -172,9 +172,9 @@ func TestBulkSlowReadersAreBounded(t *testing.T) {
 		}
 		sent.Wait()
 		time.Sleep(300 * time.Millisecond) // for the node to do its worst
-		// Each may hold highWater of copied replies, one value by reference (or its
+		// Each may hold session.HighWater of copied replies, one value by reference (or its
 		// own copy, where it comes over a network) and a workspace.
-		perClient := int64(3*replyBuffer + server.InputSize + 128<<10)
+		perClient := int64(3*replyBuffer + session.InputSize + 128<<10)
 		if cfg.Backend != "embedded" {
 			perClient += 1 << 20
 		}

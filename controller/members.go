@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
-	"github.com/attunekv/attune/controller/server"
+	"github.com/attunekv/attune/controller/session"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -49,7 +49,7 @@ func (n *Node) namedMembers(c *cluster.Cluster) (all serverList, version uint64,
 }
 
 // listMembers answers [protocol.MembersCommand].
-func (n *Node) listMembers(r server.Inspection) {
+func (n *Node) listMembers(r session.Inspection) {
 	c := n.env.Cluster.Load()
 	if c == nil || !r.IsStream() {
 		r.RespondText("ERROR")

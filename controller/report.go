@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/reports"
-	"github.com/attunekv/attune/controller/server"
+	"github.com/attunekv/attune/controller/session"
 	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/internal/report/usage"
 	"github.com/attunekv/attune/internal/transport/address"
@@ -12,7 +12,7 @@ import (
 )
 
 // takeReport answers the command report.
-func (n *Node) takeReport(r server.Inspection) {
+func (n *Node) takeReport(r session.Inspection) {
 	if !r.IsStream() {
 		r.RespondText("ERROR")
 		return
@@ -33,7 +33,7 @@ func (n *Node) takeReport(r server.Inspection) {
 }
 
 // applicationStats answers `stats applications`, which is for attune show: the values together are a [status.Applications] as JSON.
-func (n *Node) applicationStats(r server.Inspection) {
+func (n *Node) applicationStats(r session.Inspection) {
 	if r.IsConfined() {
 		r.Deny()
 		r.Respond(r.AppendReply)

@@ -25,7 +25,7 @@ func sendStats(r *protocol.Request, send func([]byte) error, produce func(status
 }
 
 // clusterStats emits a section of the statistics for which all controllers are asked. That may take a second.
-// isConfined is [server.Inspection.IsConfined].
+// isConfined is [session.Inspection.IsConfined].
 func (n *Node) clusterStats(section string, isConfined bool, emit status.Emit) error {
 	survey := func() *status.Survey {
 		s := n.describer.Survey(n.env.Ctx, health.Needs)

@@ -6,6 +6,8 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"github.com/attunekv/attune/controller/session"
 )
 
 // detach streams a long response on a new goroutine, which then returns the connection to the loop.
@@ -45,16 +47,16 @@ func (l *loop) passOnTrunk(lc *loopConn) {
 	})
 }
 
-var _ Receiver = (*loopConn)(nil)
+var _ session.Receiver = (*loopConn)(nil)
 
-// HasDisconnected implements [Receiver].
+// HasDisconnected implements [session.Receiver].
 func (lc *loopConn) HasDisconnected() bool {
 	var discarded [512]byte
 	_, err := lc.wire.read(discarded[:])
 	return err != nil && err != errWouldBlock
 }
 
-// IsReset implements [Receiver].
+// IsReset implements [session.Receiver].
 func (lc *loopConn) IsReset() bool { return lc.wire.isReset() }
 
 // detachedWriter writes to a detached connection, and waits if necessary.

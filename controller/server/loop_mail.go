@@ -46,7 +46,7 @@ func (l *loop) post(lc *loopConn) bool {
 	return true
 }
 
-// answered is [Conn.Answered]: it queues lc for its loop. The engine may call it
+// answered is [session.Conn.Answered]: it queues lc for its loop. The engine may call it
 // before its own call has returned to the loop, and after the loop has closed the connection.
 func (lc *loopConn) answered() {
 	l := lc.loop.Load()

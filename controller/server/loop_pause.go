@@ -1,20 +1,24 @@
 package server
 
-import "time"
+import (
+	"time"
+
+	"github.com/attunekv/attune/controller/session"
+)
 
 // After a pause, a socket tells at once which input has waited. A stream or a pump cannot, as the goroutines that deliver its input were
 // paused, too. So it is asked only when its session next has work, and after a short wait for these goroutines.
 
-var _ Socket = (*loopConn)(nil)
+var _ session.Socket = (*loopConn)(nil)
 
-// Queued implements [Socket]. It counts the ciphertext of a TLS connection, which is longer than its plaintext.
+// Queued implements [session.Socket]. It counts the ciphertext of a TLS connection, which is longer than its plaintext.
 func (lc *loopConn) Queued() (bytes int, connected bool) {
 	bytes, connected = lc.wire.queued()
 	if t := lc.tls; t != nil {
 		t.lateInSocket = bytes
 		bytes += len(t.at.in)
 		if t.more {
-			bytes += InputSize // crypto/tls does not tell how much it holds
+			bytes += session.InputSize // crypto/tls does not tell how much it holds
 		}
 	}
 	return bytes, connected

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
-	"golang.org/x/crypto/bcrypt"
 
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/controller/session"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/test/attunetest"
@@ -71,7 +71,7 @@ func startLoops(t testing.TB, cfg config.Config) *Server {
 }
 
 // inspect takes any report, and knows no other command.
-func inspect(c Inspection) {
+func inspect(c session.Inspection) {
 	if c.Kind != protocol.Report {
 		c.RespondText("ERROR")
 		return
@@ -98,14 +98,4 @@ func authFile(t testing.TB, lines ...string) string {
 		t.Fatal(err)
 	}
 	return path
-}
-
-// hashed is a line for a user with the cheapest hash there is.
-func hashed(t testing.TB, name, password, rest string) string {
-	t.Helper()
-	hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return name + ":" + string(hash) + rest
 }

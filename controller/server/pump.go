@@ -9,10 +9,13 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/controller/session"
 )
 
 // pump makes a wire of any [net.Conn], with a goroutine for each direction. It serves where a loop has no epoll: in the simulation,
-// and on systems other than Linux. It holds up to InputSize bytes of input and HighWater bytes of output, and neither while it is idle.
+// and on systems other than Linux. It holds up to [session.InputSize] bytes of input and [session.HighWater] bytes of output, and
+// neither while it is idle.
 type pump struct {
 	bufferedWire
 	srv              *Server
@@ -49,7 +52,7 @@ const firstRead = 2 << 10
 func (p *pump) receive() {
 	first := make([]byte, firstRead)
 	isBehind := false
-	for room := InputSize; room > 0; {
+	for room := session.InputSize; room > 0; {
 		var input []byte
 		var err error
 		if !isBehind {
@@ -66,12 +69,12 @@ func (p *pump) receive() {
 	}
 }
 
-var inputBuffers = sync.Pool{New: func() any { return new([InputSize]byte) }}
+var inputBuffers = sync.Pool{New: func() any { return new([session.InputSize]byte) }}
 
 // readOn returns first and the input that has arrived behind it, up to size bytes. A multi-get that reached its session in two parts would
 // take two barriers. Package net has no read that does not wait, so this waits for up to a millisecond.
 func (p *pump) readOn(first []byte, size int) ([]byte, error) {
-	buffer := inputBuffers.Get().(*[InputSize]byte)
+	buffer := inputBuffers.Get().(*[session.InputSize]byte)
 	defer inputBuffers.Put(buffer)
 	had := copy(buffer[:], first)
 	p.setReadDeadline(time.Now().Add(time.Millisecond))
@@ -104,8 +107,8 @@ func (p *pump) deliver(input []byte, isBehind bool, err error) (room int) {
 		p.caughtUp = nil
 	}
 	for err == nil && !p.stopped {
-		if len(p.in) < InputSize {
-			return InputSize - len(p.in)
+		if len(p.in) < session.InputSize {
+			return session.InputSize - len(p.in)
 		}
 		p.taken.Wait()
 	}
@@ -150,7 +153,7 @@ func (p *pump) TryWrite(segments [][]byte) (int, error) {
 	}
 	had := len(p.out)
 	for i, segment := range segments {
-		n := min(len(segment), HighWater-len(p.out))
+		n := min(len(segment), session.HighWater-len(p.out))
 		p.out = append(p.out, segment[:n]...)
 		segments[i] = segment[n:]
 	}
@@ -186,7 +189,7 @@ func (p *pump) Notify(toWrite bool, ready func(inDelivery bool)) {
 func (p *pump) notifyLocked() {
 	isReady := len(p.in) > 0 || p.readErr != nil
 	if p.toWrite {
-		isReady = len(p.out) < HighWater || p.writeErr != nil
+		isReady = len(p.out) < session.HighWater || p.writeErr != nil
 	}
 	if ready := p.ready; ready != nil && isReady {
 		p.ready = nil

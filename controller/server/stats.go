@@ -6,12 +6,13 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/attunekv/attune/controller/session"
 	"github.com/attunekv/attune/controller/telemetry"
 )
 
 // Stats are the statistics of a server. Event counts are totals since the server started.
 type Stats struct {
-	Counters Totals
+	Counters session.Totals
 	// Open is the number of open connections. Accepted, Rejected and IdleClosed count the connections that were
 	// accepted, rejected, and closed by idle-timeout.
 	Open                           int64

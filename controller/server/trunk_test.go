@@ -14,6 +14,7 @@ import (
 	"unsafe"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/session"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/internal/transport/mux"
@@ -168,7 +169,7 @@ func TestStalledStreamSpillsItsResponse(t *testing.T) {
 	response := "VALUE k 0 910000\r\n" + value + "\r\nEND\r\n"
 	stalled, other := open(), open()
 	expect(t, stalled, "set k 0 0 910000\r\n"+value+"\r\n", "STORED\r\n")
-	const workspace = InputSize + shard.BatchSize*unsafe.Sizeof(struct {
+	const workspace = session.InputSize + shard.BatchSize*unsafe.Sizeof(struct {
 		protocol.Request
 		op     attune.Op
 		result attune.Result

@@ -9,7 +9,7 @@ import (
 
 // wire is a connection as its loop uses it: a socket in epoll, a stream of a trunk, or a pump. Only awaitRoom and release wait.
 type wire interface {
-	// queued is [Socket.Queued], without regard to TLS.
+	// queued is [session.Socket.Queued], without regard to TLS.
 	queued() (bytes int, connected bool)
 	// read returns some input, or errWouldBlock, or why no further input follows.
 	read(b []byte) (int, error)
@@ -21,7 +21,7 @@ type wire interface {
 	watch(event) error
 	// awaitRoom is for a detached connection. It returns once write may succeed, and otherwise within a short time.
 	awaitRoom()
-	// isReset is [Receiver.IsReset].
+	// isReset is [session.Receiver.IsReset].
 	isReset() bool
 	// close ends the connection, and calls onClose when that is done.
 	close(how ending, onClose func())

@@ -21,7 +21,7 @@
 //
 // # A write
 //
-// The executor's caller is a session of package server, or a sub-batch of package route. It calls
+// The executor's caller is a client's session, or a sub-batch of package route. It calls
 // [Executor.BeginWrites], [Executor.AddWrite] or [Executor.AddRead] for as long as these accept the next op, and
 // [Executor.EndWrites]. [Executor.Write] passes the gathered ops to the engine in one [attune.Call]. The engine replicates
 // the writes as its level requires, applies them to the replica, and stores the results in [Scratch].

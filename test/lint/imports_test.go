@@ -39,9 +39,10 @@ var apart = []struct {
 }{
 	{[]string{"consistency/gossip"}, "consistency/ordered"},
 	{[]string{"consistency/ordered"}, "consistency/gossip"},
-	{[]string{"controller/server"}, "controller/sharding"},
+	{[]string{"controller/server", "controller/session"}, "controller/sharding"},
 	{[]string{"controller/sharding"}, "controller/server"},
-	{[]string{"controller/server", "controller/shard", "controller/route", "controller/sharding", "controller/describe"}, "controller/admin"},
+	{[]string{"controller/sharding"}, "controller/session"},
+	{[]string{"controller/server", "controller/session", "controller/shard", "controller/route", "controller/sharding", "controller/describe"}, "controller/admin"},
 	{[]string{"client", "lab/bench", "lab/history", "lab/testbed", "lab/verify", "proxy", "cluster", "protocol"}, "kvadapter"},
 }
 
