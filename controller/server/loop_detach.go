@@ -34,19 +34,6 @@ func (l *loop) detach(lc *loopConn) {
 	})
 }
 
-// passOnTrunk gives the socket of a connection that has left the loop to serveTrunk.
-func (l *loop) passOnTrunk(lc *loopConn) {
-	_ = lc.wire.watch(noEvent) // that needs no resources
-	l.srv.background.Go(func() {
-		socket, err := lc.wire.release()
-		if err != nil { // the proxy connects again
-			lc.onClose()
-			return
-		}
-		l.srv.serveTrunk(socket, lc.tls, lc.info, lc.onClose)
-	})
-}
-
 var _ session.Receiver = (*loopConn)(nil)
 
 // HasDisconnected implements [session.Receiver].

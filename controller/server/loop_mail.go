@@ -162,3 +162,12 @@ func (l *loop) closeMailbox() {
 		l.wakeLocked()
 	}
 }
+
+// ApplyIdleTimeout is called when idle-timeout has changed, so that it applies to connections that wait for their clients.
+func (srv *Server) ApplyIdleTimeout() { srv.wakeLoops() }
+
+func (srv *Server) wakeLoops() {
+	for _, l := range srv.loops {
+		l.wake()
+	}
+}

@@ -16,12 +16,6 @@ var (
 	borrowedDesc = prometheus.NewDesc("attune_batch_memory_bytes", "Memory that connections have borrowed for long batches, and for replies that are not read yet.", nil, nil)
 )
 
-// The values of Server.batched: how event loops make socket calls. 0 means unknown, or that the loops have no epoll.
-const (
-	batched int32 = iota + 1
-	oneByOne
-)
-
 // Collect collects the metrics of commands, connections and logins.
 func (srv *Server) Collect(s *telemetry.Scrape) {
 	srv.sessions.Collect(s)

@@ -95,3 +95,14 @@ func (w *bufferedWire) awaitRoom() {
 }
 
 func (w *bufferedWire) queued() (bytes int, connected bool) { return w.conn.Unread() }
+
+// wouldBlock is the temporary net.Error for an empty input buffer, and for a wire that is not ready.
+type wouldBlock struct{}
+
+var errWouldBlock error = wouldBlock{}
+
+func (wouldBlock) Error() string { return "no input is buffered" }
+
+func (wouldBlock) Timeout() bool { return true }
+
+func (wouldBlock) Temporary() bool { return true }

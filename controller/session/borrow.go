@@ -1,10 +1,6 @@
 package session
 
 import (
-	"sync"
-	"unsafe"
-
-	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/protocol"
@@ -13,18 +9,6 @@ import (
 // Every connection may have a batch of shard.BatchSize commands, and HighWater bytes of results. If each batch costs a
 // round trip to a peer, a session borrows memory for a longer batch from the budget for replies. If that budget is used
 // up, the session takes more round trips.
-
-const (
-	// longInput is the size of a borrowed input buffer.
-	longInput = 1 << 20
-	// commandCost is the memory that a command of a batch takes.
-	commandCost = int(unsafe.Sizeof(protocol.Request{}) + unsafe.Sizeof(attune.Op{}) + unsafe.Sizeof(attune.Result{}))
-)
-
-var (
-	longBatches = sync.Pool{New: func() any { return &commands{batch: make([]protocol.Request, 4*shard.BatchSize)} }}
-	longInputs  = sync.Pool{New: func() any { return new([longInput]byte) }}
-)
 
 // extendBatch reports whether the batch, which has at least maxBatch commands, can take another command. It grows the
 // batch if necessary and possible.
@@ -75,17 +59,4 @@ func (s *Session) extendInput() bool {
 	s.start, s.end = 0, copy(long, w.in[s.start:s.end])
 	w.in, w.shortIn = long, w.in // the batch still points into the short buffer
 	return true
-}
-
-// shrink returns the borrowed parts of an empty workspace to their pools.
-func (w *workspace) shrink() {
-	if long := w.short; long != nil {
-		w.commands, *long = *long, w.commands
-		w.short = nil
-		longBatches.Put(long)
-	}
-	if w.shortIn != nil {
-		longInputs.Put((*[longInput]byte)(w.in))
-		w.in, w.shortIn = w.shortIn, nil
-	}
 }

@@ -2,84 +2,15 @@ package session
 
 import (
 	"cmp"
+	"errors"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/controller/warmfrom"
 	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/protocol"
 )
-
-// dispatcher determines where the commands of a session are executed. In a cluster they pass the gate first. With several
-// shards they are then placed: if all are for one local shard, the session executes them itself. Otherwise a routed
-// batch executes them, and when it has finished, the session responds in the order of the commands.
-type dispatcher struct {
-	cluster *cluster.Cluster // nil for a controller alone, whose shard never changes
-	gate    *route.Gate
-	pass    route.Pass
-	old     *warmfrom.Fleet // nil without warm-from
-
-	// The other parts of the session.
-	commands *pipeline
-	client   *client
-	exec     *shard.Executor
-	sampler  *sampler
-
-	rejection  error // why the current command is rejected, or nil
-	disconnect bool  // the connection must be closed after this batch: see route.Round
-	// failedShards has the errors for the rest of the batch, by the shards that have failed in it: see failureOfShard.
-	failedShards map[shardUse]error
-
-	// With several shards, the commands before index placed are routed: either all of them go to one local shard,
-	// only, or routedBatch has their results.
-	placed      int
-	only        *shard.Shard
-	routedBatch *route.Batch
-	positions   route.Positions
-	forResults  int // bytes borrowed for the results of routedBatch
-	valueSize   int // the expected size of its next values
-}
-
-// route returns the shard of key if it is local, and sets the hash of the key if it has none.
-func (d *dispatcher) route(key *attune.Key) *shard.Shard {
-	if d.only == nil {
-		return d.gate.Table().Route(key)
-	}
-	d.only.SetHash(key)
-	return d.only
-}
-
-// current returns the shard that executes the current command, unless a routed batch does.
-func (d *dispatcher) current() *shard.Shard {
-	if d.only != nil {
-		return d.only
-	}
-	return d.gate.Table().Root
-}
-
-// OpAt implements [shard.Pipeline], for the commands that the current shard executes.
-func (d *dispatcher) OpAt(i int) (op *attune.Op, ok bool) {
-	if i >= cmp.Or(d.placed, d.commands.n) {
-		return nil, false
-	}
-	if r := &d.commands.work.batch[i]; r.Kind == protocol.Op {
-		return &r.Op, true
-	}
-	return nil, true
-}
-
-// hasCurrent reports whether the current command is already routed or executed.
-func (d *dispatcher) hasCurrent() bool {
-	if d.cluster == nil {
-		return true
-	}
-	if d.commands.next < d.placed {
-		return d.pass.Inside() || d.routedBatch != nil
-	}
-	return d.pass.Inside() && !d.gate.Table().Sharded()
-}
 
 // next passes the current command through the gate and routes it. It returns what the session has to wait for before it
 // calls next again.
@@ -256,16 +187,49 @@ func (d *dispatcher) forgetShard() {
 	}
 }
 
-// batchesCostRoundTrips reports whether a longer batch is worth its memory. The batch must not be empty.
-func (d *dispatcher) batchesCostRoundTrips() bool {
-	if d.cluster == nil || d.old != nil { // oldReads can track only shard.BatchSize commands
+var errOldFleetCannotExempt = errors.New("not executed: the servers of warm-from cannot exempt a keyspace from flush_all; finish the move first")
+
+// sparesOldKeys reports whether a flush_all of this client reaches the old fleet, and would have to spare some of its keys.
+func (d *dispatcher) sparesOldKeys(all placement.Spaces) bool {
+	if d.old == nil || !d.old.Namespace().Overlaps(d.client.namespace()) {
 		return false
 	}
-	if table := d.gate.Table(); !table.Sharded() {
-		// With one shard, all reads that were received together share a barrier.
-		if d.commands.writesEnd == 0 || table.Root.Group == nil {
-			return false
-		}
+	return all.Under([]byte(d.old.Namespace())).Table().HasExemption()
+}
+
+// placeFlush routes the current command, a flush.
+func (d *dispatcher) placeFlush(rt *route.Router, all placement.Spaces, op *attune.Op) waitKind {
+	if isFlushAll(op) && d.sparesOldKeys(all) {
+		d.client.audit("flush_all refused")
+		d.rejection = errOldFleetCannotExempt
+		d.pass.Exit()
+		return waitNothing
 	}
-	return d.cluster.HasPeers()
+	d.client.logFlush(op)
+	d.routedBatch = rt.NewBatch(&d.positions, d.exec.Reader, d.exec.Call.Done)
+	for part, space := range d.client.flushTargets(op, all) {
+		d.routedBatch.AddFlush(space.Numbers(), part)
+	}
+	return d.startBatch(d.commands.next + 1)
+}
+
+// lacksReceipts reports whether the shards that have the keys now may lack receipts of the current numbered write. An earlier
+// attempt may have gone to another shard. And the receipts do not cover what a write does at the old fleet. Nor do they
+// order a read with the writes of another shard.
+//
+// The commands up to end are routed together, so one moved key decides for all. It also does for the rest of their round, which
+// must not overtake it.
+func (d *dispatcher) lacksReceipts(end int) bool {
+	sent := d.exec.FirstSent
+	if d.old != nil || (d.commands.numbering.Mixed && d.gate.Table().Sharded()) {
+		return true
+	}
+	if !d.gate.AnyKeyMovedSince(sent) {
+		return false
+	}
+	for i := d.commands.next; i < end && !d.commands.numbering.hasMovedKey; i++ {
+		r := &d.commands.work.batch[i]
+		d.commands.numbering.hasMovedKey = r.Kind == protocol.Op && d.gate.KeyMovedSince(r.Op.Key.Text, sent)
+	}
+	return d.commands.numbering.hasMovedKey
 }

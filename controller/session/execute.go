@@ -219,3 +219,19 @@ func (s *Session) prefetch() {
 	}
 	shard.PrefetchAll(lookups)
 }
+
+// flush implements executeOp for a flush of the only shard. It executes one part after the other, until one fails.
+func (s *Session) flush(r *protocol.Request) bool {
+	for parts := len(s.client.flushParts(&r.Op)); s.flushed < parts; s.flushed++ {
+		if s.unanswered == 0 && !s.executeWrites() {
+			return false
+		}
+		s.unanswered = 0
+		if s.work.Results[0].Status != attune.Flushed {
+			break
+		}
+	}
+	s.flushed = 0
+	s.respond(r, &s.work.Results[0])
+	return true
+}

@@ -2,7 +2,6 @@ package session
 
 import (
 	"cmp"
-	"errors"
 	"iter"
 	"slices"
 
@@ -10,17 +9,12 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/internal/access/users"
 	"github.com/attunekv/attune/protocol"
 )
 
 // This file determines what a flush covers. Only the controller of the client knows of scopes and exemptions: shards
 // get ordinary flushes.
-
-var errOldFleetCannotExempt = errors.New("not executed: the servers of warm-from cannot exempt a keyspace from flush_all; finish the move first")
-
-func isFlushAll(op *attune.Op) bool { return op.Verb == attune.Flush && !op.FlushesPrefix() }
 
 // restrictFlushAll sets the scope for a flush_all, or refuses the command.
 func (c *client) restrictFlushAll(r *protocol.Request) {
@@ -93,44 +87,4 @@ func (c *client) logFlush(op *attune.Op) {
 	default:
 		c.audit("flush_all", zap.Int64("delay", op.Exptime))
 	}
-}
-
-// sparesOldKeys reports whether a flush_all of this client reaches the old fleet, and would have to spare some of its keys.
-func (d *dispatcher) sparesOldKeys(all placement.Spaces) bool {
-	if d.old == nil || !d.old.Namespace().Overlaps(d.client.namespace()) {
-		return false
-	}
-	return all.Under([]byte(d.old.Namespace())).Table().HasExemption()
-}
-
-// placeFlush routes the current command, a flush.
-func (d *dispatcher) placeFlush(rt *route.Router, all placement.Spaces, op *attune.Op) waitKind {
-	if isFlushAll(op) && d.sparesOldKeys(all) {
-		d.client.audit("flush_all refused")
-		d.rejection = errOldFleetCannotExempt
-		d.pass.Exit()
-		return waitNothing
-	}
-	d.client.logFlush(op)
-	d.routedBatch = rt.NewBatch(&d.positions, d.exec.Reader, d.exec.Call.Done)
-	for part, space := range d.client.flushTargets(op, all) {
-		d.routedBatch.AddFlush(space.Numbers(), part)
-	}
-	return d.startBatch(d.commands.next + 1)
-}
-
-// flush implements executeOp for a flush of the only shard. It executes one part after the other, until one fails.
-func (s *Session) flush(r *protocol.Request) bool {
-	for parts := len(s.client.flushParts(&r.Op)); s.flushed < parts; s.flushed++ {
-		if s.unanswered == 0 && !s.executeWrites() {
-			return false
-		}
-		s.unanswered = 0
-		if s.work.Results[0].Status != attune.Flushed {
-			break
-		}
-	}
-	s.flushed = 0
-	s.respond(r, &s.work.Results[0])
-	return true
 }

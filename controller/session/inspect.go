@@ -186,3 +186,6 @@ func (s *Session) inspect(r *protocol.Request) {
 	s.tally.flushCounts(s.counts) // stats include the earlier commands of this batch
 	s.inspector(Inspection{r, s})
 }
+
+// Clock returns [protocol.Announcement.Clock].
+func (c Inspection) Clock() uint64 { return c.s.clock.now() }

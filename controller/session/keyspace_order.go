@@ -31,38 +31,6 @@ func (c *concurrentOps) add(op *attune.Op, space *placement.Space) bool {
 	return !c.mixed || !c.writes
 }
 
-// deferral decides which numbered writes of an attempt get failure.Deferred: after a failure, the first write for another
-// keyspace, and all later writes. The zero value defers none.
-type deferral struct {
-	failedIn *placement.Space // the keyspace of the first failure, or nil
-	begun    bool
-}
-
-// noteFailure is called when a write for a keyspace has failed.
-func (d *deferral) noteFailure(space *placement.Space) {
-	if !d.defers(space) {
-		d.failedIn = space
-	}
-}
-
-// defers is called for each write in turn, and reports whether it is deferred.
-func (d *deferral) defers(space *placement.Space) bool {
-	if d.failedIn != nil && d.failedIn.Prefix != space.Prefix { // the map may have been replaced meanwhile
-		d.begun = true
-	}
-	return d.begun
-}
-
-// shardUse is the reads, or else the writes, of a shard. A shard without a quorum may fail only the latter.
-type shardUse struct {
-	number int
-	reads  bool
-}
-
-func useOf(table *route.Table, op *attune.Op) shardUse {
-	return shardUse{table.Number(&op.Key), shard.OnlyReads(op)}
-}
-
 // noteFailure is called when op has failed with err.
 func (d *dispatcher) noteFailure(op *attune.Op, err error) {
 	table := d.gate.Table()

@@ -4,20 +4,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/controller/keylog"
 	"github.com/attunekv/attune/controller/top"
 )
-
-// observing is the state with which a session reports its commands to attune top and to the key log.
-type observing struct {
-	monitor *top.Monitor
-	stripe  int
-	probe   top.Probe
-
-	keylog     *keylog.Log
-	logs       bool   // keylog is active
-	connection uint64 // the connection's id in `stats conns`; 0 without a connection
-}
 
 func (s *Session) nameClient() {
 	user := ""

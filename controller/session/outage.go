@@ -1,13 +1,10 @@
 package session
 
 import (
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/attunekv/attune/controller/readrule"
-	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/protocol"
 )
 
 // A port that can serve nothing dismisses its clients, as other controllers may serve them. It does not if it reaches a
@@ -31,29 +28,4 @@ type outage struct {
 	since atomic.Pointer[time.Time] // nil while some writes can
 	apart atomic.Bool               // no majority has responded in this outage, when last asked
 	unfit atomic.Bool               // peers can probably execute the writes that fail here: see withNextReply
-}
-
-// whyCutOff returns why an outage dismisses the clients of the session's port, or else nil.
-func (s *Session) whyCutOff(lasted time.Duration) error {
-	if lasted < DismissAfter || !s.outage.apart.Load() || s.client.http || s.client.operator {
-		return nil
-	}
-	return s.outage.check(&s.client.port.Reads, lasted) // asked again, so that a controller which is ready dismisses no client
-}
-
-// dismissForOutage dismisses the client at the first command of a new batch that an outage keeps from being executed.
-func (s *Session) dismissForOutage(lasted time.Duration) {
-	why := s.whyCutOff(lasted)
-	if why == nil {
-		return
-	}
-	last := slices.IndexFunc(s.work.batch[:s.n], func(r protocol.Request) bool {
-		if r.Kind == protocol.Op && r.Hint != nil && shard.IsRead(&r.Op) {
-			return s.outage.check(s.client.rule(&r), lasted) != nil
-		}
-		return dismissible(&r)
-	})
-	if last >= 0 {
-		s.dismissAt(last, why, failureRuleOf(&s.work.batch[last]).cutOff)
-	}
 }

@@ -3,6 +3,7 @@ package session
 import (
 	"errors"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/kvadapter"
@@ -113,3 +114,28 @@ func checkHint(r *protocol.Request) {
 }
 
 var errLongCommand = errors.New("command longer than the input buffer")
+
+// beginNumbering is called between two batches, when a Numbering was consumed.
+func (s *Session) beginNumbering(n protocol.Numbering) {
+	if s.numbering == nil {
+		s.numbering = new(numbering)
+	}
+	if !n.Continues {
+		*s.numbering = numbering{}
+		s.exec.Call.Session.Halted = false
+		s.dispatch.positions.EndHalts()
+	}
+	s.numbering.Numbering, s.numbering.from = n, s.parsed()
+	s.exec.FirstSent = s.clock.timeOf(n.FirstSent)
+	s.dispatch.pass.Exit() // so that the dispatcher checks its writes
+}
+
+// number numbers a parsed command, if the last Numbering covers it. used is its size without the data block. A flush may be
+// several writes, and gets no number.
+func (p *pipeline) number(r *protocol.Request, used int) {
+	n := p.numbering
+	after := p.parsed() + int64(used) - n.from
+	if after <= int64(n.Bytes) && r.Kind == protocol.Op && r.Op.Verb != attune.Flush {
+		r.Number(&n.Numbering, uint32(after))
+	}
+}

@@ -2,32 +2,14 @@ package session
 
 import (
 	"cmp"
-	"sync/atomic"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/controller/warmfrom"
 	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/internal/servers/oldfleet"
 	"github.com/attunekv/attune/protocol"
 )
-
-// moves is what the sessions of a controller know of warm-from.
-type moves struct {
-	own     atomic.Pointer[warmfrom.Fleet] // nil without warm-from
-	ofPeers atomic.Pointer[[]cluster.Move] // nil unless a peer passes commands
-}
-
-// moveView is a session's copy of moves. It changes only while no command of the session is in the cluster.
-type moveView struct {
-	moves *moves
-	old   *warmfrom.Fleet // nil without warm-from
-	// lacksPort is set if peers pass the commands of the client's port, and this controller does not. lacksFlush is the same for
-	// its flushes, which reach all namespaces if the port has none.
-	lacksPort, lacksFlush bool
-}
 
 // followMoves updates the session's moveView.
 func (s *Session) followMoves() {

@@ -236,3 +236,6 @@ func (in Input) ExpectsUpload() bool {
 	in.p.uploaded = false
 	return uploaded
 }
+
+// parsed returns how many bytes of the input are parsed.
+func (p *pipeline) parsed() int64 { return p.total - int64(p.end-p.start) }

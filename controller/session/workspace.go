@@ -3,7 +3,9 @@ package session
 import (
 	"sync"
 	"time"
+	"unsafe"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
@@ -16,6 +18,10 @@ const (
 	// InputSize is the size of a connection's input buffer. It holds any command of usual length whose
 	// value is not Large; other values are read into their own memory.
 	InputSize = kvadapter.Large + 4<<10
+	// longInput is the size of a borrowed input buffer.
+	longInput = 1 << 20
+	// commandCost is the memory that a command of a batch takes.
+	commandCost = int(unsafe.Sizeof(protocol.Request{}) + unsafe.Sizeof(attune.Op{}) + unsafe.Sizeof(attune.Result{}))
 	// workspaceCost is the size of a large workspace, in bytes.
 	workspaceCost = InputSize + shard.BatchSize*commandCost
 	// smallBatch and smallIn are the number of commands and the input bytes of a small workspace.
@@ -55,6 +61,8 @@ var (
 	smallWorkspaces = sync.Pool{New: func() any {
 		return &workspace{small: true, in: make([]byte, smallIn), commands: commands{batch: make([]protocol.Request, smallBatch)}}
 	}}
+	longBatches = sync.Pool{New: func() any { return &commands{batch: make([]protocol.Request, 4*shard.BatchSize)} }}
+	longInputs  = sync.Pool{New: func() any { return new([longInput]byte) }}
 )
 
 // smallWorkspace returns a small workspace whose input buffer has at least in bytes.
@@ -78,5 +86,18 @@ func (w *workspace) recycle() {
 		workspaces.Put(w)
 	case max(len(w.in), cap(w.reply), w.ValueCapacity()) <= smallIn:
 		smallWorkspaces.Put(w)
+	}
+}
+
+// shrink returns the borrowed parts of an empty workspace to their pools.
+func (w *workspace) shrink() {
+	if long := w.short; long != nil {
+		w.commands, *long = *long, w.commands
+		w.short = nil
+		longBatches.Put(long)
+	}
+	if w.shortIn != nil {
+		longInputs.Put((*[longInput]byte)(w.in))
+		w.in, w.shortIn = w.shortIn, nil
 	}
 }
