@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"bytes"
 	"hash/maphash"
 	"sync"
 	"time"
@@ -23,8 +22,8 @@ var claimSeed = maphash.MakeSeed()
 
 // grant reports whether the client of an mg is to renew its item. It is not if another client has been told to since began,
 // when this mg was first sent.
-func (all *claims) grant(request []byte, began time.Time) bool {
-	hash := maphash.Bytes(claimSeed, keyOf(request))
+func (all *claims) grant(key []byte, began time.Time) bool {
+	hash := maphash.Bytes(claimSeed, key)
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	last := &all.recent[hash%uint64(len(all.recent))]
@@ -33,11 +32,4 @@ func (all *claims) grant(request []byte, began time.Time) bool {
 	}
 	*last = claim{hash, time.Now()}
 	return true
-}
-
-// keyOf returns the key in the line of an mg. Only the ASCII space separates words: a key may contain other white space.
-func keyOf(request []byte) []byte {
-	_, rest, _ := bytes.Cut(bytes.TrimLeft(request, " "), []byte(" "))
-	key, _, _ := bytes.Cut(bytes.TrimLeft(rest, " "), []byte(" "))
-	return bytes.TrimRight(key, "\r\n")
 }

@@ -133,7 +133,7 @@ type tally struct {
 // countRead counts the keys of a command that goes to a controller, if it reads any.
 func (t *tally) countRead(c *command) {
 	switch {
-	case c.OfRead():
+	case c.op.isList:
 		t.keys += uint64(protocol.CountKeys(c.request))
 	case c.ReadsItem():
 		t.keys++

@@ -11,7 +11,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
@@ -20,53 +19,21 @@ import (
 // paymentWait is how long commands wait for the debts of their keys.
 const paymentWait = time.Second
 
-// discards reports whether op is to do away with the value of its key, whatever that is.
-func discards(op *attune.Op) bool {
-	overwrites := op.Verb == attune.Set || op.Verb == attune.Replace
-	return (overwrites || deletes(op)) && !op.Mode.Has(attune.IfCAS)
-}
-
-// deletes reports whether op is to leave its key without a value. Any command does that which sets an expiry in the past.
-func deletes(op *attune.Op) bool {
-	switch op.Verb {
-	case attune.Delete:
-		return true
-	case attune.Set, attune.Replace, attune.Touch:
-		return hasPassed(op.Exptime)
-	case attune.Get:
-		return op.Mode.Has(attune.Retime) && hasPassed(op.Exptime)
-	}
-	return false
-}
-
-func hasPassed(exptime int64) bool {
-	now := time.Now().UnixMilli()
-	return exptime != 0 && attune.Deadline(exptime, now) <= now
-}
-
-// needsValue reports whether op could return the value of its key, or build a new one from it.
-func needsValue(op *attune.Op) bool {
-	return op.Verb == attune.Get || (op.Verb != attune.Flush && !discards(op))
-}
-
 // owe records the debts of a command that has failed. It returns the fault for the client, which must not say that the command
 // has no effect if it leaves a debt.
 func (s *session) owe(c *command, why retry.Fault) retry.Fault {
-	if failure.TookEffect(why) {
+	if failure.TookEffect(why) || !c.op.discards() {
 		return why
 	}
 	owes, sent := false, sync.OnceValue(s.sentAt)
-	for op := range protocol.OpsOf(c.request) {
-		if !discards(op) { // the keys of a gat all have the same op
-			break
-		}
+	for key := range c.keys {
 		if !sent().After(time.Time{}) {
 			s.port.lose(1, "it was sent before the proxy had started, at an unknown time")
 			continue
 		}
-		d := debt{key: string(op.Key.Text), cutoffs: cutoffs{before: sent()}}
+		d := debt{key: string(key), cutoffs: cutoffs{before: sent()}}
 		// Nothing else can supply a lasting value. So it is left to a client that learns that its new one was not stored.
-		if deletes(op) || c.NoReply() {
+		if c.op.deletes() || c.NoReply() {
 			d.lastingBefore = d.before
 		}
 		written, ok := s.port.owe(s.login, d)
@@ -81,18 +48,12 @@ func (s *session) owe(c *command, why retry.Fault) retry.Fault {
 
 // forgive ends the debt for the key of an executed write, if that write has done away with the old value.
 func (s *session) forgive(c *command) {
-	if !c.Writes || s.port.debts.count.Load() == 0 {
+	if !c.Writes || s.port.debts.count.Load() == 0 || !c.op.isBlind() {
 		return
 	}
 	sent := s.arrival.readSince
-	for op := range protocol.OpsOf(c.request) {
-		isBlind := op.Verb == attune.Set || op.Verb == attune.Delete // other commands depend on the item, and may leave it
-		if !isBlind || !discards(op) || op.Mode.Has(attune.Invalidate) {
-			return
-		}
-		if s.port.debts.end(s.login, debt{key: string(op.Key.Text), cutoffs: cutoffs{sent, sent}}) {
-			s.port.proxy.counts.needless.Add(1)
-		}
+	if s.port.debts.end(s.login, debt{key: string(c.op.key), cutoffs: cutoffs{sent, sent}}) {
+		s.port.proxy.counts.needless.Add(1)
 	}
 }
 
@@ -156,12 +117,11 @@ func (s *session) debts() debtView {
 func (v debtView) of(commands []command) map[login][]debt {
 	found, seen := make(map[login][]debt), make(map[string]bool)
 	for i := range commands {
-		if !commands[i].Pending() {
+		if !commands[i].Pending() || !commands[i].op.needsValue() {
 			continue
 		}
-		for op := range protocol.OpsOf(commands[i].request) {
-			key := op.Key.Text
-			if needsValue(op) && !seen[string(key)] && v.has(key) {
+		for key := range commands[i].keys {
+			if !seen[string(key)] && v.has(key) {
 				seen[string(key)] = true
 				v.find(key, found)
 			}
