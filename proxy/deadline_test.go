@@ -52,7 +52,7 @@ func TestCommandFailsAtTheTimeout(t *testing.T) {
 							t.Errorf("%s, once=%v: %q gets %q after %v", name, once, commands, line, took)
 						}
 					}
-					if owes := (debtView{all: s.proxy.ports[0].debts}).has([]byte("k")); !owes && name != "slow" && strings.Contains(commands, "delete") {
+					if owes := s.proxy.ports[0].debts.ViewOf("").Has([]byte("k")); !owes && name != "slow" && strings.Contains(commands, "delete") {
 						t.Errorf("%s, once=%v: %q leaves no debt", name, once, commands)
 					}
 					time.Sleep(time.Minute) // for the slow controllers

@@ -17,8 +17,6 @@ import (
 // passes (ledger_pass.go), so that a disk that hangs holds up no client for long. See docs/design/proxy.md.
 
 const (
-	// FileShare multiplies [Options.Memory] to give the limit for [Options.Debts].
-	FileShare = 4
 	// maxUnwritten limits the debts that wait for the disk, in bytes of memory.
 	maxUnwritten = 8 << 20
 	// syncWait is how long clients wait for a pass that writes their debts.
@@ -29,41 +27,53 @@ const (
 
 // ledger keeps the debts of a port in files.
 type ledger struct {
-	port   *port
-	dir    *debtfile.Dir
+	o      *BookOptions
+	debts  *debts
+	losses *losses
 	wanted chan struct{} // wakes run
 
 	mu        sync.Mutex // guards the rest
 	accounts  map[string]*account
 	unwritten int64 // in bytes of memory
-	next      *pass // nil unless a pass was asked for
+	next      *Pass // nil unless a pass was asked for
 }
 
 // account is the file of one user, whose name is empty for the clients without a login of their own.
 type account struct {
 	// ledger.mu guards these.
-	payer   *login // pays the debts that are read from the file. It is nil until the user has logged in, as no file has a password.
-	opening *pass  // reads the file after that login
+	payer   *Login // pays the debts that are read from the file. It is nil until the user has logged in, as no file has a password.
+	opening *Pass  // reads the file after that login
 	changes changes
 
 	window window // only passes use it
 }
 
+// window relates a file to the debts of its user that are in memory.
+type window struct {
+	file    *debtfile.File
+	loaded  int64     // the debts before this offset have ended, or are in memory
+	records int       // how many there are before that offset
+	isStale bool      // the file may lack debts that are in memory
+	retryAt time.Time // after an error, the file is not replaced, and no error is logged, before then
+}
+
+func (w *window) hasAllLoaded() bool { return w.loaded == w.file.Size() }
+
 // changes are what has happened to an account since the last pass began.
 type changes struct {
 	queue      []queued
 	hasDropped bool    // a debt has not fitted into the queue
-	rejected   []login // these are no longer valid
+	rejected   []Login // these are no longer valid
 }
 
 // queued is a debt that waits to be appended.
 type queued struct {
-	debt
+	Debt
 	isInMemory bool
 }
 
-// pass brings the files and the memory up to date with all that has happened before it was asked for.
-type pass struct {
+// Pass brings the files and the memory up to date with all that has happened before it was asked for.
+type Pass struct {
 	askedAt time.Time
 	done    chan struct{}
 	// isExact is set if the process may end after it. It then leaves no debt in the files that has ended, unless some are not in memory.
@@ -73,7 +83,7 @@ type pass struct {
 }
 
 // hasStoredAll reports whether p is done, and has left all debts in the files. p may be nil.
-func (p *pass) hasStoredAll() bool {
+func (p *Pass) hasStoredAll() bool {
 	if p == nil {
 		return false
 	}
@@ -85,8 +95,11 @@ func (p *pass) hasStoredAll() bool {
 	}
 }
 
+// Await returns when p has synced its debts, or 0.1 s after it was asked for. p may be nil.
+func (p *Pass) Await() { p.await(syncWait) }
+
 // await returns when p is done, or is older than limit. So while the disk hangs, only the first clients wait. p may be nil.
-func (p *pass) await(limit time.Duration) {
+func (p *Pass) await(limit time.Duration) {
 	if p == nil {
 		return
 	}
@@ -96,23 +109,23 @@ func (p *pass) await(limit time.Duration) {
 	}
 }
 
-// newLedger returns the ledger of a port, or nil if dir is nil. noteLogin, add, update and settle then do nothing.
-func newLedger(pt *port, dir *debtfile.Dir) *ledger {
-	if dir == nil {
+// newLedger returns the ledger of a port, or nil if it has no directory. noteLogin, add, update and settle then do nothing.
+func newLedger(o *BookOptions, inMemory *debts, lost *losses) *ledger {
+	if o.Dir == nil {
 		return nil
 	}
-	l := &ledger{port: pt, dir: dir, wanted: make(chan struct{}, 1), accounts: make(map[string]*account)}
+	l := &ledger{o: o, debts: inMemory, losses: lost, wanted: make(chan struct{}, 1), accounts: make(map[string]*account)}
 	l.adoptUnnamedFile()
-	for _, f := range dir.Found {
+	for _, f := range o.Dir.Found {
 		switch {
-		case f.Listen != pt.name():
+		case f.Listen != o.Listen:
 		case f.User == l.ownFile():
 			l.accounts[""] = &account{window: window{file: f}}
 		case debtorOf(f) == "":
-			pt.log.Warn("the old values of failed writes stay until the proxy has its former login again", zap.String("file", f.Path))
+			o.Log.Warn("the old values of failed writes stay until the proxy has its former login again", zap.String("file", f.Path))
 		default:
 			l.accounts[f.User] = &account{window: window{file: f}}
-			pt.log.Info("the old values of failed writes are removed at the next login of their user", zap.String("user", f.User))
+			o.Log.Info("the old values of failed writes are removed at the next login of their user", zap.String("user", f.User))
 		}
 	}
 	return l
@@ -121,15 +134,15 @@ func newLedger(pt *port, dir *debtfile.Dir) *ledger {
 // adoptUnnamedFile gives the application of the proxy the debts from before it moved from its port to a login.
 func (l *ledger) adoptUnnamedFile() {
 	find := func(owner debtfile.Owner) int {
-		return slices.IndexFunc(l.dir.Found, func(f *debtfile.File) bool { return f.Owner == owner })
+		return slices.IndexFunc(l.o.Dir.Found, func(f *debtfile.File) bool { return f.Owner == owner })
 	}
-	own := debtfile.Owner{Listen: l.port.name(), User: l.ownFile()}
+	own := debtfile.Owner{Listen: l.o.Listen, User: l.ownFile()}
 	unnamed := find(debtfile.Owner{Listen: own.Listen})
 	if unnamed < 0 || find(own) >= 0 {
 		return
 	}
-	if err := l.dir.Found[unnamed].Transfer(own); err != nil {
-		l.port.log.Warn("cannot rename the file of failed writes", zap.Error(err))
+	if err := l.o.Dir.Found[unnamed].Transfer(own); err != nil {
+		l.o.Log.Warn("cannot rename the file of failed writes", zap.Error(err))
 	}
 }
 
@@ -139,7 +152,7 @@ const ownMark = ":"
 // ownFile returns the user of the file for the clients without a login of their own. It names the application of the proxy, if any,
 // so that a proxy of another application does not remove its own keys for these debts.
 func (l *ledger) ownFile() (user string) {
-	if application := namespace.OfUser(l.port.proxy.o.Access.User); application != "" {
+	if application := namespace.OfUser(l.o.OwnUser); application != "" {
 		return ownMark + application.Name()
 	}
 	return ""
@@ -153,45 +166,33 @@ func debtorOf(f *debtfile.File) (user string) {
 	return f.User
 }
 
-// warnOfUnusedFiles logs the files whose debts no port pays.
-func (p *Proxy) warnOfUnusedFiles() {
-	for _, f := range p.o.Debts.Found {
-		if !slices.ContainsFunc(p.ports, func(pt *port) bool { return pt.name() == f.Listen }) {
-			p.o.Log.Warn("the old values of failed writes stay until their address is in listen again", zap.String("listen", f.Listen), zap.String("file", f.Path))
-		}
-	}
-	for _, path := range p.o.Debts.Unknown {
-		p.o.Log.Warn("the old values of failed writes stay, as another release has stored their keys", zap.String("file", path))
-	}
-}
-
 // noteLogin is called for a valid login. It returns the pass that reads the debts of its user from an earlier process, or nil.
-func (l *ledger) noteLogin(as login) *pass {
+func (l *ledger) noteLogin(as Login) *Pass {
 	if l == nil {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.accounts[as.user]
+	a := l.accounts[as.User]
 	if a == nil {
 		return nil
 	}
 	if a.payer == nil {
 		a.opening = l.askLocked()
 	}
-	a.payer = &login{user: as.user, password: as.password}
+	a.payer = &as
 	return a.opening
 }
 
 // add returns the pass that writes a debt, or nil if none will.
-func (l *ledger) add(as login, d queued) *pass {
+func (l *ledger) add(as Login, d queued) *Pass {
 	if l == nil {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.accountLocked(as.user)
-	a.payer = &login{user: as.user, password: as.password}
+	a := l.accountLocked(as.User)
+	a.payer = &as
 	if l.unwritten+d.size() > maxUnwritten {
 		a.changes.hasDropped = true
 		return nil
@@ -203,16 +204,16 @@ func (l *ledger) add(as login, d queued) *pass {
 
 func (l *ledger) accountLocked(user string) *account {
 	if l.accounts[user] == nil {
-		l.accounts[user] = &account{window: window{file: l.dir.New(debtfile.Owner{Listen: l.port.name(), User: cmp.Or(user, l.ownFile())})}}
+		l.accounts[user] = &account{window: window{file: l.o.Dir.New(debtfile.Owner{Listen: l.o.Listen, User: cmp.Or(user, l.ownFile())})}}
 	}
 	return l.accounts[user]
 }
 
 // reject is called when a login with debts is no longer valid. The pass that it returns leaves these to the next login of the user.
-func (l *ledger) reject(as login) *pass {
+func (l *ledger) reject(as Login) *Pass {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.accountLocked(as.user)
+	a := l.accountLocked(as.User)
 	if !slices.Contains(a.changes.rejected, as) {
 		a.changes.rejected = append(a.changes.rejected, as)
 	}
@@ -233,7 +234,7 @@ func (l *ledger) update() {
 }
 
 // settle returns a pass after which the process may end.
-func (l *ledger) settle() *pass {
+func (l *ledger) settle() *Pass {
 	if l == nil {
 		return nil
 	}
@@ -244,9 +245,9 @@ func (l *ledger) settle() *pass {
 }
 
 // askLocked returns a pass that has not begun yet.
-func (l *ledger) askLocked() *pass {
+func (l *ledger) askLocked() *Pass {
 	if l.next == nil {
-		l.next = &pass{askedAt: time.Now(), done: make(chan struct{})}
+		l.next = &Pass{askedAt: time.Now(), done: make(chan struct{})}
 		l.wanted <- struct{}{}
 	}
 	return l.next

@@ -10,19 +10,12 @@ import (
 	"github.com/attunekv/attune/proxy/debtfile"
 )
 
-// compactionSlack is how many records a file may have beyond twice the number of its debts.
-const compactionSlack = 1024
-
-// window relates a file to the debts of its user that are in memory.
-type window struct {
-	file    *debtfile.File
-	loaded  int64     // the debts before this offset have ended, or are in memory
-	records int       // how many there are before that offset
-	isStale bool      // the file may lack debts that are in memory
-	retryAt time.Time // after an error, the file is not replaced, and no error is logged, before then
-}
-
-func (w *window) hasAllLoaded() bool { return w.loaded == w.file.Size() }
+const (
+	// compactionSlack is how many records a file may have beyond twice the number of its debts.
+	compactionSlack = 1024
+	// errorPause is the time from an error of a file to window.retryAt.
+	errorPause = 5 * time.Second
+)
 
 // run makes the passes that are asked for. When ctx ends, it makes a last one.
 func (l *ledger) run(ctx context.Context) {
@@ -61,7 +54,7 @@ func (l *ledger) makePass() {
 	}
 }
 
-func (l *ledger) takeChanges(a *account) (taken changes, payer *login) {
+func (l *ledger) takeChanges(a *account) (taken changes, payer *Login) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	taken, a.changes = a.changes, changes{}
@@ -71,8 +64,8 @@ func (l *ledger) takeChanges(a *account) (taken changes, payer *login) {
 	return taken, a.payer
 }
 
-func (d debt) record() debtfile.Record {
-	return debtfile.Record{Key: d.key, Before: d.before, LastingBefore: d.lastingBefore}
+func (d Debt) record() debtfile.Record {
+	return debtfile.Record{Key: d.Key, Before: d.Before, LastingBefore: d.LastingBefore}
 }
 
 // write appends new debts to the file.
@@ -96,33 +89,33 @@ func (l *ledger) write(w *window, queue []queued) {
 	if err != nil {
 		w.isStale = true
 		l.fail(w, err)
-		l.port.lose(onlyInFile, "its key fits neither into memory nor into the file: "+err.Error())
+		l.losses.add(onlyInFile, "its key fits neither into memory nor into the file: "+err.Error())
 	}
 }
 
 // unload takes the debts of a login out of the memory, so that they are read again for another one.
-func (l *ledger) unload(w *window, as login) {
-	dropped := l.port.debts.drop(as)
+func (l *ledger) unload(w *window, as Login) {
+	dropped := l.debts.drop(as)
 	w.loaded, w.records = 0, 0
 	if w.isStale {
-		l.port.lose(dropped, "its login is no longer valid")
+		l.losses.add(dropped, "its login is no longer valid")
 	}
 }
 
 // load reads as many further debts as the memory takes.
-func (l *ledger) load(w *window, payer login) {
+func (l *ledger) load(w *window, payer Login) {
 	if w.hasAllLoaded() {
 		return
 	}
 	next, damaged, err := w.file.Read(w.loaded, func(r debtfile.Record) bool {
-		fits := l.port.debts.add(payer, debt{key: r.Key, cutoffs: cutoffs{r.Before, r.LastingBefore}})
+		fits := l.debts.add(payer, Debt{Key: r.Key, Cutoffs: Cutoffs{r.Before, r.LastingBefore}})
 		if fits {
 			w.records++
 		}
 		return fits
 	})
 	w.loaded = next
-	l.port.lose(damaged, "its line in "+w.file.Path+" is damaged, as by a power failure")
+	l.losses.add(damaged, "its line in "+w.file.Path+" is damaged, as by a power failure")
 	if err != nil {
 		l.fail(w, err)
 	}
@@ -130,7 +123,7 @@ func (l *ledger) load(w *window, payer login) {
 
 // compact replaces the file by the debts in memory, if these are all that are left, and if that is worth it.
 func (l *ledger) compact(w *window, isExact bool) {
-	left := l.port.debts.countOf(debtorOf(w.file))
+	left := l.debts.countOf(debtorOf(w.file))
 	isPaid := left == 0 && w.file.Size() > 0
 	hasEnded := isExact && w.records > left
 	isDue := w.isStale || isPaid || hasEnded || w.records > 2*left+compactionSlack
@@ -139,7 +132,7 @@ func (l *ledger) compact(w *window, isExact bool) {
 		return
 	}
 	var records []debtfile.Record
-	for _, d := range l.port.debts.of(debtorOf(w.file)) {
+	for _, d := range l.debts.of(debtorOf(w.file)) {
 		records = append(records, d.record())
 	}
 	err := w.file.Replace(records)
@@ -156,6 +149,6 @@ func (l *ledger) fail(w *window, err error) {
 	if time.Now().Before(w.retryAt) {
 		return
 	}
-	w.retryAt = time.Now().Add(calm)
-	l.port.log.Error("cannot keep the keys of failed writes in state-dir; a restart may forget them", zap.String("file", w.file.Path), zap.Error(err))
+	w.retryAt = time.Now().Add(errorPause)
+	l.o.Log.Error("cannot keep the keys of failed writes in state-dir; a restart may forget them", zap.String("file", w.file.Path), zap.Error(err))
 }

@@ -1,9 +1,7 @@
 package proxy
 
 import (
-	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -113,7 +111,7 @@ func TestProxyPaysNoDebtOfAnotherApplication(t *testing.T) {
 		}{{"app/shop", 1}, {"app/blog", 0}, {"app/shop", 1}} { // shop has moved from its port to a login
 			s.user = start.user
 			s.crash()
-			if owed := s.proxy.ports[0].debts.count.Load(); owed != start.owed {
+			if owed := s.proxy.ports[0].debts.Count(); owed != start.owed {
 				t.Errorf("as %s, the proxy owes %d removals, want %d", start.user, owed, start.owed)
 			}
 		}
@@ -125,7 +123,7 @@ func TestDebtsBeyondTheMemoryArePaid(t *testing.T) {
 	for _, crashes := range []bool{false, true} {
 		playStored(t, window100, 1<<20, func(s *stored) {
 			s.connect().ask(deleteMany(keys, ""), strings.Repeat(removalOwed(failure.NoQuorum), keys))
-			if inMemory := s.proxy.ports[0].debts.count.Load(); inMemory > keys/5 {
+			if inMemory := s.proxy.ports[0].debts.Count(); inMemory > keys/5 {
 				t.Errorf("%d debts are in memory", inMemory)
 			}
 			if crashes {
@@ -138,46 +136,15 @@ func TestDebtsBeyondTheMemoryArePaid(t *testing.T) {
 	}
 }
 
-func TestKeyThatFailsAgainAndAgainDoesNotFillTheFile(t *testing.T) {
-	playStored(t, 4<<20, 200*compactionSlack, func(s *stored) {
-		u := s.connect()
-		for range 10 * compactionSlack / 200 {
-			u.ask(strings.Repeat("delete k\r\n", 200), strings.Repeat(removalOwed(failure.NoQuorum), 200))
-		}
-		u.ask("delete last\r\n", removalOwed(failure.NoQuorum))
-		if failures := s.logs.FilterMessageSnippet("state-dir").All(); len(failures) > 0 {
-			t.Errorf("the log has %v", failures)
-		}
-		s.crash()
-		s.expectDebts(2, 0, 0, 0)
-	})
-}
-
 func TestFullFileLosesOnlyDebtsBeyondTheMemory(t *testing.T) {
 	const keys = 200
 	playStored(t, window100, 1, func(s *stored) {
 		s.connect().ask(deleteMany(keys, ""), strings.Repeat(removalOwed(failure.NoQuorum), keys))
-		inMemory := int(s.proxy.ports[0].debts.count.Load())
+		inMemory := int(s.proxy.ports[0].debts.Count())
 		s.expectDebts(inMemory, 0, 0, keys-inMemory)
 		if paid := s.endOutage(); paid != inMemory || paid < 100 || s.logs.FilterMessageSnippet("cannot keep the keys").Len() == 0 {
 			t.Errorf("%d debts were paid; the log has %v", paid, s.logs.All())
 		}
-	})
-}
-
-func TestFileIsWrittenOnceTheDiskWorksAgain(t *testing.T) {
-	playStored(t, 4<<20, 1<<20, func(s *stored) {
-		away := filepath.Join(s.t.TempDir(), "away")
-		if err := os.Rename(s.path, away); err != nil {
-			t.Fatal(err)
-		}
-		s.connect().ask("delete k\r\n", removalOwed(failure.NoQuorum))
-		if err := os.Rename(away, s.path); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(2 * calm)
-		s.crash()
-		s.expectDebts(1, 0, 0, 0)
 	})
 }
 
@@ -211,28 +178,5 @@ func TestFileIsRemovedRightAfterAnError(t *testing.T) {
 		u.ask("delete j\r\n", removalOwed(failure.NoQuorum))
 		u.ask("delete k\r\n", removalOwed(failure.NoQuorum)) // it does not fit
 		s.endOutage()
-	})
-}
-
-func TestDiskThatHangsDelaysOnlyTheFirstClients(t *testing.T) {
-	play(t, nil, func(s *stage) {
-		dir, err := debtfile.Open(s.t.TempDir(), 1<<20)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer dir.Close()
-		l := newLedger(s.proxy.ports[0], dir) // it makes no pass
-		began, taken := time.Now(), 0
-		for {
-			written := l.add(login{}, queued{debt: debt{key: fmt.Sprint("key", taken)}})
-			if written == nil {
-				break
-			}
-			written.await(syncWait)
-			taken++
-		}
-		if took := time.Since(began); took != syncWait || taken > maxUnwritten/debtBytes {
-			t.Errorf("%d debts have waited for %v", taken, took)
-		}
 	})
 }

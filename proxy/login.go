@@ -111,7 +111,7 @@ func (s *session) adoptLogin() error {
 
 // awaitEarlierDebts is called when the session has got its login. The debts of that user can now be paid, and must be known before
 // the first command.
-func (s *session) awaitEarlierDebts() { s.port.ledger.noteLogin(s.login).await(readWait) }
+func (s *session) awaitEarlierDebts() { s.port.debts.NoteLogin(s.debtor()) }
 
 // atCurrent calls try for the current controller until it succeeds, a login is rejected, or patience has run out.
 func (s *session) atCurrent(try func(*attempt) error) error {

@@ -13,7 +13,7 @@ type output struct {
 	pending  []byte
 	broken   bool // the client takes no output; the writes that it has sent are executed all the same
 	// debts writes those that the session has made last. A client that is told of a debt can rely on it, even after a power failure.
-	debts *pass
+	debts *Pass
 }
 
 // add sends b, at the latest with the next flush. It blocks while the client does not read.
@@ -43,6 +43,6 @@ func (o *output) flush() {
 }
 
 func (o *output) awaitDebts() {
-	o.debts.await(syncWait)
+	o.debts.Await()
 	o.debts = nil
 }

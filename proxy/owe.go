@@ -3,18 +3,18 @@ package proxy
 import (
 	"cmp"
 	"context"
-	"maps"
-	"slices"
+	"iter"
 	"strings"
 	"sync"
 	"time"
-
-	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
 )
+
+// If a write fails that was to discard the value of its key, the port owes the removal of that value. This file connects these debts with
+// the commands of clients. See docs/design/proxy.md.
 
 // paymentWait is how long commands wait for the debts of their keys.
 const paymentWait = time.Second
@@ -28,15 +28,15 @@ func (s *session) owe(c *command, why retry.Fault) retry.Fault {
 	owes, sent := false, sync.OnceValue(s.sentAt)
 	for key := range c.keys {
 		if !sent().After(time.Time{}) {
-			s.port.lose(1, "it was sent before the proxy had started, at an unknown time")
+			s.port.debts.Lose("it was sent before the proxy had started, at an unknown time")
 			continue
 		}
-		d := debt{key: string(key), cutoffs: cutoffs{before: sent()}}
+		d := Debt{Key: string(key), Cutoffs: Cutoffs{Before: sent()}}
 		// Nothing else can supply a lasting value. So it is left to a client that learns that its new one was not stored.
 		if c.op.deletes() || c.NoReply() {
-			d.lastingBefore = d.before
+			d.LastingBefore = d.Before
 		}
-		written, ok := s.port.owe(s.login, d)
+		written, ok := s.port.debts.Owe(s.debtor(), d)
 		owes = owes || ok
 		s.out.debts = cmp.Or(written, s.out.debts)
 	}
@@ -48,12 +48,8 @@ func (s *session) owe(c *command, why retry.Fault) retry.Fault {
 
 // forgive ends the debt for the key of an executed write, if that write has done away with the old value.
 func (s *session) forgive(c *command) {
-	if !c.Writes || s.port.debts.count.Load() == 0 || !c.op.isBlind() {
-		return
-	}
-	sent := s.arrival.readSince
-	if s.port.debts.end(s.login, debt{key: string(c.op.key), cutoffs: cutoffs{sent, sent}}) {
-		s.port.proxy.counts.needless.Add(1)
+	if c.Writes && s.port.debts.Count() > 0 && c.op.isBlind() {
+		s.port.debts.Forgive(s.debtor(), c.op.key, s.arrival.readSince)
 	}
 }
 
@@ -61,16 +57,16 @@ func (s *session) forgive(c *command) {
 // old value, or builds a new one from it.
 func (s *session) payFirst(commands []command) {
 	pt := s.port
-	if pt.debts.count.Load() == 0 {
+	if pt.debts.Count() == 0 {
 		return
 	}
 	keys := pt.keys.Load().(protocol.Keys)
 	for i := range commands {
 		if keys == protocol.EventualKeys && commands[i].isTextGet() { // that level allows a miss, so nothing is gained by waiting
-			commands[i].skipKeys(s.debts().has)
+			commands[i].skipKeys(s.debts().Has)
 		}
 	}
-	due := s.debts().of(commands)
+	due := s.debts().Due(neededKeys(commands))
 	if len(due) == 0 {
 		return
 	}
@@ -81,7 +77,7 @@ func (s *session) payFirst(commands []command) {
 	ctx, cancel := context.WithTimeout(s.ctx, wait)
 	defer cancel()
 	began := time.Now()
-	pt.pay(ctx, due)
+	pt.debts.Pay(ctx, due)
 	if time.Since(began) > noticeableDelay {
 		s.delay.note()
 	}
@@ -94,64 +90,36 @@ func (s *session) payFirst(commands []command) {
 // look like misses, as in the other dialects. At an error, python-memcached would lose all keys, and then stay away for 30 s. But a
 // value that may stay for good must not look missing.
 func (s *session) withholdOldValues(c *command, keys protocol.Keys) {
-	unpaid := slices.Concat(slices.Collect(maps.Values(s.debts().of([]command{*c})))...)
-	mayStay := keys == protocol.AnyKeys && slices.ContainsFunc(unpaid, debt.mayLeaveValue)
+	unpaid := s.debts().Due(neededKeys([]command{*c}))
+	mayStay := keys == protocol.AnyKeys && unpaid.MayLeaveValue()
 	switch {
 	case len(unpaid) == 0:
 	case c.isTextGet() && c.hasSeveralKeys() && !mayStay:
 		s.port.proxy.counts.countFailure(oldValue)
-		c.skipKeys(s.debts().has)
+		c.skipKeys(s.debts().Has)
 	default:
 		c.Fail(oldValue)
 	}
 }
 
-// debts returns those that may concern the keys of the session.
-func (s *session) debts() debtView {
-	own := s.port.proxy.o.Access.User
-	return debtView{all: s.port.debts, user: cmp.Or(s.login.user, own), own: own}
-}
-
-// of returns the debts for the values that pending commands could return or change. It returns each debt once, however often
-// the commands name its key.
-func (v debtView) of(commands []command) map[login][]debt {
-	found, seen := make(map[login][]debt), make(map[string]bool)
-	for i := range commands {
-		if !commands[i].Pending() || !commands[i].op.needsValue() {
-			continue
-		}
-		for key := range commands[i].keys {
-			if !seen[string(key)] && v.has(key) {
-				seen[string(key)] = true
-				v.find(key, found)
+// neededKeys yields the keys whose values pending commands could return or change.
+func neededKeys(commands []command) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		for i := range commands {
+			if !commands[i].Pending() || !commands[i].op.needsValue() {
+				continue
+			}
+			for key := range commands[i].keys {
+				if !yield(key) {
+					return
+				}
 			}
 		}
 	}
-	return found
 }
 
-// owe records a debt, and returns false if it is lost instead. written is the pass that stores it on disk, if any.
-func (pt *port) owe(as login, d debt) (written *pass, ok bool) {
-	isInMemory := pt.debts.add(as, d)
-	written = pt.ledger.add(as, queued{d, isInMemory})
-	switch {
-	case isInMemory || written != nil:
-		return written, true
-	case pt.ledger == nil:
-		pt.lose(1, "too many writes have failed; set state-dir, or raise memory-limit")
-	default:
-		pt.lose(1, "too many writes have failed, and the disk of state-dir is too slow for them")
-	}
-	return nil, false
-}
+// debts returns those that may concern the keys of the session.
+func (s *session) debts() View { return s.port.debts.ViewOf(s.login.user) }
 
-// lose reports debts that will not be paid. It logs at most once in each period of calm.
-func (pt *port) lose(count int, why string) {
-	pt.proxy.counts.lost.Add(uint64(count))
-	last := pt.lostAt.Load()
-	isCalm := last == nil || time.Since(*last) > calm
-	if count > 0 && isCalm {
-		pt.lostAt.Store(new(time.Now()))
-		pt.log.Warn("cannot remove the old value of a failed write", zap.String("reason", why))
-	}
-}
+// debtor returns the login that pays the debts of the session.
+func (s *session) debtor() Login { return Login{User: s.login.user, Password: s.login.password} }

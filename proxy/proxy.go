@@ -5,6 +5,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -28,6 +29,10 @@ const (
 	drainTimeout = 5 * time.Second
 	// windowShare divides Options.Memory to give the limit for the responses that wait in streams.
 	windowShare = 4
+	// debtShare divides it to give the memory for the debts of all ports.
+	debtShare = 4
+	// FileShare multiplies [Options.Memory] to give the limit for [Options.Debts].
+	FileShare = 4
 )
 
 // Port is an address for clients, with the controllers that serve it.
@@ -120,7 +125,7 @@ func (p *Proxy) Serve(ctx context.Context) {
 	running, abort := context.WithCancel(context.WithoutCancel(ctx))
 	var following sync.WaitGroup
 	all := &sessions{proxy: p, serving: ctx, running: running}
-	defer p.openLedgers()()
+	defer p.keepDebts()()
 	p.restoreDebts(p.o.Former)
 	all.restore(p.o.Former)
 	p.o.Former = reload.State{} // its buffers now belong to the sessions
@@ -135,7 +140,7 @@ func (p *Proxy) Serve(ctx context.Context) {
 	}
 	p.follow(running, &following)
 	for _, pt := range p.ports {
-		following.Go(func() { pt.payAll(running) })
+		following.Go(func() { pt.debts.PayAll(running) })
 		following.Go(func() { pt.reportAll(running) })
 		if p.o.Debts != nil {
 			following.Go(func() { pt.storeRosters(running) })
@@ -160,23 +165,32 @@ func (p *Proxy) Serve(ctx context.Context) {
 	p.names.Close()
 }
 
-// openLedgers reads the debts that an earlier process has left, and keeps the files up to date until stop is called.
-func (p *Proxy) openLedgers() (stop func()) {
+// keepDebts reads the debts that an earlier process has left, and keeps the files up to date until stop is called.
+func (p *Proxy) keepDebts() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	if p.o.Debts != nil {
 		p.warnOfUnusedFiles()
-		for _, pt := range p.ports {
-			running.Go(func() { pt.ledger.run(ctx) })
-			pt.ledger.noteLogin(login{}).await(readWait)
-		}
+	}
+	for _, pt := range p.ports {
+		running.Go(func() { pt.debts.Keep(ctx) })
+		pt.debts.NoteLogin(Login{})
 	}
 	return func() {
 		cancel()
 		running.Wait()
-		for _, pt := range p.ports {
-			pt.logUnpaid()
+	}
+}
+
+// warnOfUnusedFiles logs the files whose debts no port pays.
+func (p *Proxy) warnOfUnusedFiles() {
+	for _, f := range p.o.Debts.Found {
+		if !slices.ContainsFunc(p.ports, func(pt *port) bool { return pt.name() == f.Listen }) {
+			p.o.Log.Warn("the old values of failed writes stay until their address is in listen again", zap.String("listen", f.Listen), zap.String("file", f.Path))
 		}
+	}
+	for _, path := range p.o.Debts.Unknown {
+		p.o.Log.Warn("the old values of failed writes stay, as another release has stored their keys", zap.String("file", path))
 	}
 }
 

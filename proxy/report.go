@@ -93,9 +93,9 @@ func (pt *port) report(ctx context.Context, m *meter, now time.Time) {
 
 // owedBy returns the number of debts in memory that the sessions of a meter have left.
 func (pt *port) owedBy(m *meter) int {
-	owed := pt.debts.countOf(m.user)
+	owed := pt.debts.CountOf(m.user)
 	if ownUser := pt.meters.ownUser; m.user == "" && ownUser != "" {
-		owed += pt.debts.countOf(ownUser)
+		owed += pt.debts.CountOf(ownUser)
 	}
 	return owed
 }

@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"math"
 	"slices"
 	"time"
 
@@ -36,18 +35,17 @@ func (p *Proxy) Controllers() reload.State {
 // save returns the state of a proxy whose sessions are held.
 func (p *Proxy) save(sessions []*session, free []attune.WriteID) reload.State {
 	state := p.Controllers()
-	var settled []*pass
+	var handovers []func() Due
 	for _, pt := range p.ports {
-		settled = append(settled, pt.ledger.settle())
+		handovers = append(handovers, pt.debts.HandOver())
 	}
-	for _, pass := range settled {
-		pass.await(readWait)
+	var unstored []Due
+	for _, await := range handovers {
+		unstored = append(unstored, await())
 	}
 	state.PausedAt = time.Now()
-	for i, pt := range p.ports {
-		if !settled[i].hasStoredAll() {
-			state.Ports[i].Debtors = pt.saveDebts(state.PausedAt)
-		}
+	for i, due := range unstored {
+		state.Ports[i].Debtors = saveDebts(due, state.PausedAt)
 	}
 	for _, s := range sessions {
 		state.Clients = append(state.Clients, s.save(state.PausedAt))
@@ -98,12 +96,12 @@ func restoreTime(age time.Duration, pausedAt time.Time) time.Time {
 	return now.Add(-max(now.Sub(pausedAt), 0)).Add(-age)
 }
 
-func (pt *port) saveDebts(pausedAt time.Time) (saved []reload.Debtor) {
-	for as, debts := range pt.debts.some(math.MaxInt) {
-		debtor := reload.Debtor{User: []byte(as.user), Password: []byte(as.password)}
+func saveDebts(due Due, pausedAt time.Time) (saved []reload.Debtor) {
+	for as, debts := range due {
+		debtor := reload.Debtor{User: []byte(as.User), Password: []byte(as.Password)}
 		for _, d := range debts {
-			age, lastingAge := saveTime(d.before, pausedAt), saveTime(d.lastingBefore, pausedAt)
-			debtor.Debts = append(debtor.Debts, reload.Debt{Key: []byte(d.key), Age: age, LastingAge: lastingAge})
+			age, lastingAge := saveTime(d.Before, pausedAt), saveTime(d.LastingBefore, pausedAt)
+			debtor.Debts = append(debtor.Debts, reload.Debt{Key: []byte(d.Key), Age: age, LastingAge: lastingAge})
 		}
 		saved = append(saved, debtor)
 	}
@@ -116,7 +114,7 @@ func (p *Proxy) restoreDebts(former reload.State) {
 		pt, _ := p.listenerAt(saved.Listener)
 		for _, debtor := range saved.Debtors {
 			if pt == nil {
-				p.counts.lost.Add(uint64(len(debtor.Debts)))
+				p.counts.debts.Lost.Add(uint64(len(debtor.Debts)))
 				p.o.Log.Warn("the old values of failed writes stay, as their address is no longer in listen", zap.String("listen", saved.Listener))
 				continue
 			}
@@ -126,9 +124,10 @@ func (p *Proxy) restoreDebts(former reload.State) {
 }
 
 func (pt *port) restoreDebts(debtor reload.Debtor, pausedAt time.Time) {
-	as := login{user: string(debtor.User), password: string(debtor.Password)}
+	as := Login{User: string(debtor.User), Password: string(debtor.Password)}
 	for _, d := range debtor.Debts {
-		pt.owe(as, debt{key: string(d.Key), cutoffs: cutoffs{restoreTime(d.Age, pausedAt), restoreTime(d.LastingAge, pausedAt)}})
+		cutoffs := Cutoffs{Before: restoreTime(d.Age, pausedAt), LastingBefore: restoreTime(d.LastingAge, pausedAt)}
+		pt.debts.Owe(as, Debt{Key: string(d.Key), Cutoffs: cutoffs})
 	}
 }
 
