@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/report/failure"
-	"github.com/attunekv/attune/proxy/debtfile"
+	"github.com/attunekv/attune/proxy/debt/debtfile"
 )
 
 // stored is a stage whose proxy has a state directory.

@@ -4,6 +4,7 @@ import (
 	"net"
 
 	"github.com/attunekv/attune/internal/transport/rawio"
+	"github.com/attunekv/attune/proxy/debt"
 )
 
 // output gathers the responses for a client.
@@ -13,7 +14,7 @@ type output struct {
 	pending  []byte
 	broken   bool // the client takes no output; the writes that it has sent are executed all the same
 	// debts writes those that the session has made last. A client that is told of a debt can rely on it, even after a power failure.
-	debts *Pass
+	debts *debt.Pass
 }
 
 // add sends b, at the latest with the next flush. It blocks while the client does not read.

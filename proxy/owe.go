@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/debt"
 	"github.com/attunekv/attune/proxy/retry"
 )
 
@@ -31,7 +32,7 @@ func (s *session) owe(c *command, why retry.Fault) retry.Fault {
 			s.port.debts.Lose("it was sent before the proxy had started, at an unknown time")
 			continue
 		}
-		d := Debt{Key: string(key), Cutoffs: Cutoffs{Before: sent()}}
+		d := debt.Debt{Key: string(key), Cutoffs: debt.Cutoffs{Before: sent()}}
 		// Nothing else can supply a lasting value. So it is left to a client that learns that its new one was not stored.
 		if c.op.deletes() || c.NoReply() {
 			d.LastingBefore = d.Before
@@ -119,7 +120,9 @@ func neededKeys(commands []command) iter.Seq[[]byte] {
 }
 
 // debts returns those that may concern the keys of the session.
-func (s *session) debts() View { return s.port.debts.ViewOf(s.login.user) }
+func (s *session) debts() debt.View { return s.port.debts.ViewOf(s.login.user) }
 
 // debtor returns the login that pays the debts of the session.
-func (s *session) debtor() Login { return Login{User: s.login.user, Password: s.login.password} }
+func (s *session) debtor() debt.Login {
+	return debt.Login{User: s.login.user, Password: s.login.password}
+}

@@ -17,7 +17,8 @@ import (
 	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/internal/transport/pauses"
 	"github.com/attunekv/attune/proxy/cache"
-	"github.com/attunekv/attune/proxy/debtfile"
+	"github.com/attunekv/attune/proxy/debt"
+	"github.com/attunekv/attune/proxy/debt/debtfile"
 	"github.com/attunekv/attune/proxy/reload"
 	"github.com/attunekv/attune/proxy/retry"
 )
@@ -174,7 +175,7 @@ func (p *Proxy) keepDebts() (stop func()) {
 	}
 	for _, pt := range p.ports {
 		running.Go(func() { pt.debts.Keep(ctx) })
-		pt.debts.NoteLogin(Login{})
+		pt.debts.NoteLogin(debt.Login{})
 	}
 	return func() {
 		cancel()

@@ -9,6 +9,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/transport/rawio"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/debt"
 	"github.com/attunekv/attune/proxy/reload"
 )
 
@@ -35,11 +36,11 @@ func (p *Proxy) Controllers() reload.State {
 // save returns the state of a proxy whose sessions are held.
 func (p *Proxy) save(sessions []*session, free []attune.WriteID) reload.State {
 	state := p.Controllers()
-	var handovers []func() Due
+	var handovers []func() debt.Due
 	for _, pt := range p.ports {
 		handovers = append(handovers, pt.debts.HandOver())
 	}
-	var unstored []Due
+	var unstored []debt.Due
 	for _, await := range handovers {
 		unstored = append(unstored, await())
 	}
@@ -96,7 +97,7 @@ func restoreTime(age time.Duration, pausedAt time.Time) time.Time {
 	return now.Add(-max(now.Sub(pausedAt), 0)).Add(-age)
 }
 
-func saveDebts(due Due, pausedAt time.Time) (saved []reload.Debtor) {
+func saveDebts(due debt.Due, pausedAt time.Time) (saved []reload.Debtor) {
 	for as, debts := range due {
 		debtor := reload.Debtor{User: []byte(as.User), Password: []byte(as.Password)}
 		for _, d := range debts {
@@ -124,10 +125,10 @@ func (p *Proxy) restoreDebts(former reload.State) {
 }
 
 func (pt *port) restoreDebts(debtor reload.Debtor, pausedAt time.Time) {
-	as := Login{User: string(debtor.User), Password: string(debtor.Password)}
+	as := debt.Login{User: string(debtor.User), Password: string(debtor.Password)}
 	for _, d := range debtor.Debts {
-		cutoffs := Cutoffs{Before: restoreTime(d.Age, pausedAt), LastingBefore: restoreTime(d.LastingAge, pausedAt)}
-		pt.debts.Owe(as, Debt{Key: string(d.Key), Cutoffs: cutoffs})
+		cutoffs := debt.Cutoffs{Before: restoreTime(d.Age, pausedAt), LastingBefore: restoreTime(d.LastingAge, pausedAt)}
+		pt.debts.Owe(as, debt.Debt{Key: string(d.Key), Cutoffs: cutoffs})
 	}
 }
 

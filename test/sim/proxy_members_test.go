@@ -20,7 +20,7 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/proxy"
-	"github.com/attunekv/attune/proxy/debtfile"
+	"github.com/attunekv/attune/proxy/debt/debtfile"
 )
 
 // learner is a proxy that learns the members. It has a machine and a state directory of its own, and a login.

@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/proxy"
-	"github.com/attunekv/attune/proxy/debtfile"
+	"github.com/attunekv/attune/proxy/debt/debtfile"
 )
 
 // storingProxy is a proxy with a state directory.

@@ -1,4 +1,4 @@
-package proxy
+package debt
 
 import (
 	"slices"
@@ -18,7 +18,7 @@ func TestDebtOfOneApplicationSparesTheKeysOfAnother(t *testing.T) {
 		{"", "shop", "app/shop", true}, // the port may have the namespace shop
 		{"", "app/shop", "", true},
 	} {
-		b := NewBook(BookOptions{OwnUser: c.own, Memory: 1 << 10, Counts: new(Counts)})
+		b := NewBook(Options{OwnUser: c.own, Memory: 1 << 10, Counts: new(Counts)})
 		b.Owe(Login{User: c.debtor}, Debt{Key: "k"})
 		view, key := b.ViewOf(c.reader), []byte("k")
 		if has, due := view.Has(key), view.Due(slices.Values([][]byte{key})); has != c.counts || (len(due) > 0) != c.counts {

@@ -1,4 +1,4 @@
-package proxy
+package debt
 
 import (
 	"fmt"
@@ -13,11 +13,11 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/attunekv/attune/proxy/debtfile"
+	"github.com/attunekv/attune/proxy/debt/debtfile"
 )
 
 // openBook returns a book with the files in a directory, which may take limit bytes. It makes no pass before keep is called.
-func openBook(t *testing.T, o BookOptions, path string, limit int64) *Book {
+func openBook(t *testing.T, o Options, path string, limit int64) *Book {
 	dir, err := debtfile.Open(path, limit)
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package proxy
+package debt
 
 import (
 	"context"
@@ -8,11 +8,11 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/proxy/debtfile"
+	"github.com/attunekv/attune/proxy/debt/debtfile"
 )
 
-// BookOptions configure a Book.
-type BookOptions struct {
+// Options configure a Book.
+type Options struct {
 	Listen  string // the address of the port, which is a part of the names of its files
 	OwnUser string // the user of the proxy's own login, if it has one
 	Memory  int64  // for the debts, in bytes

@@ -1,4 +1,4 @@
-package proxy
+package debt
 
 import (
 	"cmp"
@@ -10,11 +10,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/access/namespace"
-	"github.com/attunekv/attune/proxy/debtfile"
+	"github.com/attunekv/attune/proxy/debt/debtfile"
 )
 
 // With a state directory, the debts of a port are in files, and its memory has as many of them as fit. One goroutine does all I/O, in
-// passes (ledger_pass.go), so that a disk that hangs holds up no client for long. See docs/design/proxy.md.
+// passes (ledger_pass.go), so that a disk that hangs holds up no client for long.
 
 const (
 	// maxUnwritten limits the debts that wait for the disk, in bytes of memory.
@@ -27,7 +27,7 @@ const (
 
 // ledger keeps the debts of a port in files.
 type ledger struct {
-	o      *BookOptions
+	o      *Options
 	debts  *debts
 	losses *losses
 	wanted chan struct{} // wakes run
@@ -110,7 +110,7 @@ func (p *Pass) await(limit time.Duration) {
 }
 
 // newLedger returns the ledger of a port, or nil if it has no directory. noteLogin, add, update and settle then do nothing.
-func newLedger(o *BookOptions, inMemory *debts, lost *losses) *ledger {
+func newLedger(o *Options, inMemory *debts, lost *losses) *ledger {
 	if o.Dir == nil {
 		return nil
 	}

@@ -1,4 +1,4 @@
-package proxy
+package debt
 
 import (
 	"context"
@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/proxy/debtfile"
+	"github.com/attunekv/attune/proxy/debt/debtfile"
 )
 
 const (

@@ -1,4 +1,4 @@
-package proxy
+package debt
 
 import (
 	"bufio"
@@ -58,12 +58,12 @@ func (s *server) respond(as Login, line string) string {
 }
 
 // optionsFor returns the options of a book that pays at these servers.
-func optionsFor(servers ...*server) BookOptions {
+func optionsFor(servers ...*server) Options {
 	var dials []Dial
 	for _, s := range servers {
 		dials = append(dials, s.dial)
 	}
-	return BookOptions{Listen: "127.0.0.1:11211", Memory: 1 << 20, Controllers: slices.Values(dials), Counts: new(Counts), Log: zap.NewNop()}
+	return Options{Listen: "127.0.0.1:11211", Memory: 1 << 20, Controllers: slices.Values(dials), Counts: new(Counts), Log: zap.NewNop()}
 }
 
 // deleteOf returns the debt of a delete that was sent just now.

@@ -1,4 +1,4 @@
-package proxy
+package debt
 
 import (
 	"cmp"
@@ -11,14 +11,14 @@ import (
 
 // Book has the debts of one port. Its methods may be called concurrently.
 type Book struct {
-	o      BookOptions
+	o      Options
 	debts  *debts
-	ledger *ledger // nil without BookOptions.Dir
+	ledger *ledger // nil without Options.Dir
 	losses losses
 }
 
 // NewBook returns a book that has no debts in memory. Those of an earlier process are read at [Book.NoteLogin].
-func NewBook(o BookOptions) *Book {
+func NewBook(o Options) *Book {
 	b := &Book{o: o, debts: newDebts(o.Memory), losses: losses{count: &o.Counts.Lost, log: o.Log}}
 	b.ledger = newLedger(&b.o, b.debts, &b.losses)
 	return b
