@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/transport/rawio"
+	"github.com/attunekv/attune/proxy/sockets"
 )
 
 // A write that a failure has delayed must not be executed once its client has given it up. But a socket does not tell a client that has
@@ -43,7 +44,7 @@ func (s *session) ageDelay() {
 		return
 	}
 	s.delay.inputs--
-	if waiting, _ := peek(rawio.Unwrap(s.client)); !waiting {
+	if waiting, _ := sockets.Peek(rawio.Unwrap(s.client)); !waiting {
 		s.delay = delay{}
 	}
 }
@@ -54,7 +55,7 @@ func (s *session) watchForClose() {
 	case s.route.served: // a client that has awaited responses may also cancel a request at once
 	case s.delay.noted(): // the input is older than it seems
 	case s.closeWatch == nil:
-		s.closeWatch = time.AfterFunc(promptClose, func() { s.closedPromptly.Store(peerHasClosed(rawio.Unwrap(s.client))) })
+		s.closeWatch = time.AfterFunc(promptClose, func() { s.closedPromptly.Store(sockets.PeerHasClosed(rawio.Unwrap(s.client))) })
 	default:
 		s.closeWatch.Reset(promptClose)
 	}
@@ -71,6 +72,6 @@ func (s *session) clientGaveUp() bool {
 	if !s.round.writes || !s.delay.noted() || s.closedPromptly.Load() {
 		return false
 	}
-	_, hungUp := peek(rawio.Unwrap(s.client))
+	_, hungUp := sockets.Peek(rawio.Unwrap(s.client))
 	return hungUp
 }

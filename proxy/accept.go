@@ -12,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/proxy/reload"
+	"github.com/attunekv/attune/proxy/sockets"
 )
 
 const (
@@ -108,7 +109,7 @@ func (all *sessions) accept(pt *port, l net.Listener, r *reader) {
 
 // noteWaitForStart is called for a connection that may be older than the proxy.
 func (s *session) noteWaitForStart(conn net.Conn) {
-	s.arrival.unreadSince = socketOpenedAt(conn)
+	s.arrival.unreadSince = sockets.OpenedAt(conn)
 	if s.port.proxy.o.WasListening { // its client may have given up
 		s.delay.note()
 	}

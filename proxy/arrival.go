@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/transport/rawio"
+	"github.com/attunekv/attune/proxy/sockets"
 )
 
 // The removal after a failed write must spare every value that was written after the client sent that write. But input can wait in
@@ -16,8 +17,6 @@ const (
 	backlogSize = 16 << 10
 	// backlogWait is how long a session must wait for input, in all, to be sure that it has got such a backlog.
 	backlogWait = 50 * time.Millisecond
-	// kernelTick is the coarsest step of the times that the kernel keeps of a socket.
-	kernelTick = 10 * time.Millisecond
 )
 
 // arrival knows when the input of a session was sent at the earliest. Its times are not after the zero time if that is unknown.
@@ -40,7 +39,7 @@ func (s *session) lookForInput() {
 	if a.isEmpty && now.Sub(a.unreadSince) < arrivalMargin {
 		return
 	}
-	waiting, _ := peek(rawio.Unwrap(s.client))
+	waiting, _ := sockets.Peek(rawio.Unwrap(s.client))
 	a.isEmpty = !waiting
 	if a.isEmpty {
 		a.noteEmpty(now)
@@ -75,8 +74,8 @@ func (s *session) noteInput(pause time.Duration) {
 func (s *session) sentAt() time.Time {
 	sent := s.port.proxy.stalls.Earliest(s.arrival.readSince, noticeableDelay) // not all sessions wake at once
 	// Only the kernel knows if the session was held up for a shorter time while it waited for input.
-	silence, known := socketSilence(rawio.Unwrap(s.client))
-	lastArrival := time.Now().Add(kernelTick - silence)
+	silence, known := sockets.Silence(rawio.Unwrap(s.client))
+	lastArrival := time.Now().Add(sockets.Tick - silence)
 	if known && lastArrival.Before(sent) {
 		return lastArrival
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/attunekv/attune/internal/transport/address"
 	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/internal/transport/rawio"
+	"github.com/attunekv/attune/proxy/sockets"
 )
 
 // A login or a command goes only to a controller that has identified itself, if it must: see identify.go. So it takes a stream of a
@@ -73,7 +74,7 @@ func (c *controller) logIn(ctx context.Context, conn net.Conn, as login) (net.Co
 func (p *Proxy) dialForCommands(ctx context.Context, kind, addr string) (net.Conn, error) {
 	socket, err := network.Dialer(p.o.Net)(ctx, kind, addr)
 	if err == nil {
-		resetAtClose(socket)
+		sockets.ResetAtClose(socket)
 	}
 	return socket, err
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/attunekv/attune/internal/transport/mux"
 	"github.com/attunekv/attune/internal/transport/rawio"
 	"github.com/attunekv/attune/proxy/retry"
+	"github.com/attunekv/attune/proxy/sockets"
 )
 
 const (
@@ -75,7 +76,7 @@ func (l *link) isFit(writes bool) bool {
 	if l.stream == nil && time.Since(l.usedAt) < idleAfter {
 		return true
 	}
-	input, ended := peek(l.socket)
+	input, ended := sockets.Peek(l.socket)
 	return !input && !ended
 }
 
@@ -113,12 +114,12 @@ func (l *link) isStuck() bool {
 	if l.stream != nil {
 		socket = l.stream.Socket()
 	}
-	return retransmissions(socket) >= stuckAfter
+	return sockets.Retransmissions(socket) >= stuckAfter
 }
 
 // awaitsProxy reports whether a link that has waited so long should go on, as its response may be waiting for the proxy itself.
 func (l *link) awaitsProxy(waited time.Duration) bool {
-	return waited < longestExcuse && l.wait.ctx.Err() == nil && isBehind(l.socket)
+	return waited < longestExcuse && l.wait.ctx.Err() == nil && sockets.IsBehind(l.socket)
 }
 
 // awaitSent returns when l no longer refers to the requests of send. If they are still not sent after retry.WriteWait, it calls giveUp,
@@ -141,14 +142,6 @@ func (l *link) awaitSent(giveUp func()) {
 func (l *link) close() {
 	l.socket.Close()
 	l.in.release()
-}
-
-// resetAtClose makes a socket end with a reset, also if the process dies. After an ordinary close the kernel would go on sending a
-// write that was given up, which could arrive minutes later. It would also keep the local port for a minute.
-func resetAtClose(socket net.Conn) {
-	if tcp, ok := socket.(interface{ SetLinger(seconds int) error }); ok {
-		_ = tcp.SetLinger(0) // it fails only if the connection is closed
-	}
 }
 
 // appendSegment appends a request to segments, or extends the last of them.

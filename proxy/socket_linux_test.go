@@ -1,9 +1,7 @@
 package proxy
 
 import (
-	"errors"
 	"net"
-	"os"
 	"testing"
 	"time"
 
@@ -11,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/attunekv/attune/internal/transport/pauses"
+	"github.com/attunekv/attune/proxy/sockets"
 )
 
 func realSockets(t *testing.T) (near, far *net.TCPConn) {
@@ -32,33 +31,6 @@ func realSockets(t *testing.T) (near, far *net.TCPConn) {
 	return near, far
 }
 
-func TestCloseIsSeenBehindUnreadInput(t *testing.T) {
-	near, far := realSockets(t)
-	if _, err := far.Write([]byte("delete k\r\n")); err != nil {
-		t.Fatal(err)
-	}
-	if peerHasClosed(near) {
-		t.Error("an open connection counts as closed")
-	}
-	if err := far.CloseWrite(); err != nil {
-		t.Fatal(err)
-	}
-	for !peerHasClosed(near) { // or the test times out
-		time.Sleep(time.Millisecond)
-	}
-}
-
-func TestPeerThatDoesNotReadCausesNoRetransmissions(t *testing.T) {
-	near, _ := realSockets(t)
-	near.SetWriteDeadline(time.Now().Add(time.Second))
-	if _, err := near.Write(make([]byte, 64<<20)); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatalf("the write has not blocked: %v", err)
-	}
-	if n := retransmissions(near); n >= stuckAfter {
-		t.Errorf("the socket reports %d retransmissions", n)
-	}
-}
-
 // The session believes that its input has just arrived, as after a pause of the whole process.
 func TestKernelTellsWhenInputHasArrived(t *testing.T) {
 	client, conn := realSockets(t)
@@ -66,9 +38,9 @@ func TestKernelTellsWhenInputHasArrived(t *testing.T) {
 	if _, err := conn.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(10 * kernelTick)
+	time.Sleep(10 * sockets.Tick)
 	s := session{port: &port{proxy: &Proxy{stalls: pauses.NewDetector(pauses.CheckEvery, pauses.IsLate)}}, client: conn, arrival: arrival{readSince: time.Now()}}
-	if age := time.Since(s.sentAt()); age < 7*kernelTick {
+	if age := time.Since(s.sentAt()); age < 7*sockets.Tick {
 		t.Errorf("the input counts as %v old", age)
 	}
 }
@@ -78,13 +50,13 @@ func TestKernelTellsWhenAConnectionWasOpened(t *testing.T) {
 	before := time.Now()
 	client, conn := realSockets(t)
 	after := time.Now()
-	time.Sleep(10 * kernelTick)
+	time.Sleep(10 * sockets.Tick)
 	user{client, t}.send("x")
 	s := session{port: &port{proxy: &Proxy{stalls: pauses.NewDetector(pauses.CheckEvery, pauses.IsLate)}}}
 	called := time.Now()
 	s.noteWaitForStart(conn)
 	opened := s.arrival.unreadSince.Add(-time.Since(called)) // however long the call has taken
-	if opened.After(after) || s.arrival.unreadSince.Before(before.Add(-3*kernelTick)) {
+	if opened.After(after) || s.arrival.unreadSince.Before(before.Add(-3*sockets.Tick)) {
 		t.Errorf("a connection from %v counts from %v", before, s.arrival.unreadSince)
 	}
 }
@@ -103,10 +75,17 @@ func TestControllerSendsSmallPacketsOnTheMainLane(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer far.Close()
-	control(far, func(fd int) {
+	raw, err := far.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = raw.Control(func(fd uintptr) {
 		const headers = 60
-		if size, err := unix.GetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_MAXSEG); err != nil || size+headers > 1280 {
+		if size, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG); err != nil || size+headers > 1280 {
 			t.Errorf("a segment has %d bytes: %v", size, err)
 		}
 	})
+	if err != nil {
+		t.Fatal(err)
+	}
 }

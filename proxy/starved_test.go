@@ -9,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/sockets"
 	"github.com/attunekv/attune/test/simnet"
 )
 
@@ -36,7 +37,7 @@ func (c starvedConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-func (c starvedConn) Peek() (input, ended bool) { return peek(c.Conn) }
+func (c starvedConn) Peek() (input, ended bool) { return sockets.Peek(c.Conn) }
 
 func TestProxyThatIsBehindWithItsInputBlamesNoController(t *testing.T) {
 	for _, delay := range []time.Duration{time.Second, 2 * time.Second} {

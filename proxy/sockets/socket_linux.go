@@ -1,4 +1,4 @@
-package proxy
+package sockets
 
 import (
 	"net"
@@ -33,8 +33,8 @@ func socketHoldsOutput(socket net.Conn) bool {
 	return holds
 }
 
-// socketSilence returns the time since data last arrived at a socket. Only TCP knows that.
-func socketSilence(socket net.Conn) (silence time.Duration, known bool) {
+// Silence returns the time since data last arrived at a socket. Only TCP knows that.
+func Silence(socket net.Conn) (silence time.Duration, known bool) {
 	control(socket, func(fd int) {
 		info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 		if err == nil {
@@ -44,13 +44,13 @@ func socketSilence(socket net.Conn) (silence time.Duration, known bool) {
 	return silence, known
 }
 
-// socketOpenedAt returns the earliest time at which a connection can have been opened, on which the proxy has sent nothing yet. It is
+// OpenedAt returns the earliest time at which a connection can have been opened, on which the proxy has sent nothing yet. It is
 // zero if that is unknown, as it is except for TCP.
-func socketOpenedAt(socket net.Conn) (opened time.Time) {
+func OpenedAt(socket net.Conn) (opened time.Time) {
 	control(socket, func(fd int) {
 		info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 		if err == nil && info.Snd_mss > 0 { // gVisor leaves most fields at 0
-			opened = time.Now().Add(-kernelTick - time.Duration(info.Last_data_sent)*time.Millisecond)
+			opened = time.Now().Add(-Tick - time.Duration(info.Last_data_sent)*time.Millisecond)
 		}
 	})
 	return opened
