@@ -19,7 +19,7 @@ var _ reload.Proxy = (*Proxy)(nil)
 func (p *Proxy) Controllers() reload.State {
 	state := reload.State{Seed: p.seed}
 	for _, pt := range p.ports {
-		saved := reload.Port{Listener: pt.name(), Roster: pt.saveRoster()}
+		saved := reload.PortState{Listener: pt.name(), Roster: pt.saveRoster()}
 		for _, c := range pt.all() {
 			if !c.isLearned.Load() {
 				saved.Controllers = append(saved.Controllers, c.save())
@@ -65,8 +65,8 @@ func restoreSlot(s reload.Slot) attune.WriteID { return attune.WriteID{Slot: s.I
 
 // restore gives a new port the lookups, the members and the choice of the former program, so that its clients neither wait nor move.
 // Without such a port, it takes the members from the state directory.
-func (pt *port) restore(former []reload.Port) {
-	i := slices.IndexFunc(former, func(saved reload.Port) bool { return saved.Listener == pt.name() })
+func (pt *port) restore(former []reload.PortState) {
+	i := slices.IndexFunc(former, func(saved reload.PortState) bool { return saved.Listener == pt.name() })
 	if i < 0 {
 		pt.readRoster()
 		return
@@ -134,11 +134,11 @@ func (pt *port) restoreDebts(debtor reload.Debtor, pausedAt time.Time) {
 
 // mustBeReady reports whether a reload needs this port to be ready. During an outage, a reload cannot make a port worse. A port
 // at a new address shares the outage only if all former ports have it.
-func (pt *port) mustBeReady(former []reload.Port) bool {
-	if i := slices.IndexFunc(former, func(saved reload.Port) bool { return saved.Listener == pt.name() }); i >= 0 {
+func (pt *port) mustBeReady(former []reload.PortState) bool {
+	if i := slices.IndexFunc(former, func(saved reload.PortState) bool { return saved.Listener == pt.name() }); i >= 0 {
 		return former[i].Serves
 	}
-	return slices.ContainsFunc(former, func(saved reload.Port) bool { return saved.Serves })
+	return slices.ContainsFunc(former, func(saved reload.PortState) bool { return saved.Serves })
 }
 
 func (s *session) save(pausedAt time.Time) reload.Client {

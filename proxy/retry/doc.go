@@ -25,7 +25,7 @@
 //	command.go   the states of a command
 //	fault.go     failures of commands
 //	history.go   what the rounds of a port learn from each other
-//	port.go      what a round knows of the controllers
+//	chooser.go   what a round knows of the controllers
 //
 // # Example
 //

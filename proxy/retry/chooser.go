@@ -12,8 +12,8 @@ type Controller interface {
 	Status() Status
 }
 
-// Port chooses among controllers. Its methods change nothing, and do not block.
-type Port[C Controller] interface {
+// Chooser chooses among the controllers of a port. Its methods change nothing, and do not block.
+type Chooser[C Controller] interface {
 	// Current returns the controller that the port uses, or none if no address is known.
 	Current() C
 	// Alternative returns a controller that is as good as any, and is not among tried; or none.
