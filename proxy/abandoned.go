@@ -31,9 +31,9 @@ func (d *delay) noted() bool { return d.inputs > 0 }
 
 // noteSlowOpening notes a delay if a new link, begun at the given time, has taken longer than its distance explains. After a
 // wrong password, a controller delays logins for seconds. Until a probe has measured the distance, that may explain any time.
-func (s *session) noteSlowOpening(to *controller, began time.Time) {
-	probe := to.lastProbe()
-	if probe.measured && time.Since(began) > slowOpening+openingTrips*probe.roundTrip {
+func (s *session) noteSlowOpening(to *Controller, began time.Time) {
+	roundTrip, measured := to.RoundTrip()
+	if measured && time.Since(began) > slowOpening+openingTrips*roundTrip {
 		s.delay.note()
 	}
 }

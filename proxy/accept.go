@@ -73,7 +73,7 @@ func (all *sessions) listen(pt *port, l net.Listener) {
 	}
 	all.wait.Go(func() {
 		defer all.proxy.readers.leave(r)
-		<-pt.started
+		<-pt.controllers.Started()
 		all.accept(pt, l, r)
 	})
 }
@@ -120,7 +120,7 @@ func (all *sessions) start(s *session) {
 	p := all.proxy
 	p.readers.join(&s.reader)
 	all.wait.Go(func() {
-		<-s.port.started
+		<-s.port.controllers.Started()
 		s.run()
 		s.client.Close()
 		p.counts.open.Add(-1)

@@ -3,10 +3,10 @@ package proxy
 import (
 	"bytes"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/attunekv/attune/internal/resource/sleep"
-	"github.com/attunekv/attune/internal/transport/mux"
 	"github.com/attunekv/attune/internal/transport/pauses"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
@@ -32,7 +32,7 @@ func (s *session) connect(a *attempt) (reused bool, err error) {
 			needsGreeting = writes || r.served
 		}
 		if err != nil {
-			a.At.probeSoon()
+			a.At.ProbeSoon()
 			return false, err
 		}
 		r.use(l)
@@ -51,27 +51,43 @@ func (s *session) openAtOnce(a *attempt) *link {
 	isRepeatable := a.Kind == retry.Reads || a.Numbers.Once == protocol.OnceAll
 	// A client awaits the result of its own login. Where logins are optional, one is not sure to precede the commands behind it.
 	// And a controller may delay a login for seconds, after which it would execute a write that its client has given up.
-	loginCanWait := a.Kind == retry.Reads && s.login.user == "" && a.At.announcedLogins() == protocol.RequiredLogins
-	trunk := a.At.trunkForLinks()
-	if !isFirst || !isRepeatable || trunk == nil || !a.At.responds() {
+	loginCanWait := a.Kind == retry.Reads && s.login.User == "" && a.At.AnnouncedLogins() == protocol.RequiredLogins
+	if !isFirst || !isRepeatable || !a.At.Responds() {
 		return nil
 	}
 	if !s.isAnonymous() && !loginCanWait {
 		return nil
 	}
-	l := newLink(a.At)
-	if l.openStream(trunk) != nil {
+	conn, err := a.At.OpenStream()
+	if err != nil {
 		return nil
 	}
+	l := newLink(a.At, conn, &s.port.proxy.memory)
 	l.owesLogin = !s.isAnonymous()
 	return l
 }
 
 // open opens a link. It gives up when the wait for a read would end.
 func (s *session) open(a attempt) (*link, error) {
-	if trunk := a.At.trunkForLinks(); trunk != nil {
-		return s.openOnTrunk(a, trunk)
+	conn, err := a.At.OpenStream()
+	switch {
+	case errors.Is(err, ErrNoTrunk):
+		return s.dial(a)
+	case err != nil:
+		return nil, err
 	}
+	// The result of the login is awaited like any response, so the link knows when that is waiting for the proxy.
+	l := newLink(a.At, conn, &s.port.proxy.memory)
+	l.wait = wait{ctx: s.ctx, attempt: a, isGreeting: true}
+	if err := l.sendWithLogin(s.login, nil); err != nil {
+		l.close()
+		return nil, err
+	}
+	return l, nil
+}
+
+// dial is open for a connection of its own.
+func (s *session) dial(a attempt) (*link, error) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	watch := pauses.StartStopwatch(time.Now())
@@ -85,21 +101,11 @@ func (s *session) open(a attempt) (*link, error) {
 		}
 	}
 	defer time.AfterFunc(checkEvery, check).Stop()
-	return openLink(ctx, a.At, s.login)
-}
-
-// openOnTrunk is open for a stream. It awaits the result of the login like any response, and so knows when that is waiting for the proxy.
-func (s *session) openOnTrunk(a attempt, trunk *mux.Trunk) (*link, error) {
-	l := newLink(a.At)
-	if err := l.openStream(trunk); err != nil {
+	conn, err := a.At.Open(ctx, s.login)
+	if err != nil {
 		return nil, err
 	}
-	l.wait = wait{ctx: s.ctx, attempt: a, isGreeting: true}
-	if err := l.sendWithLogin(s.login, nil); err != nil {
-		l.close()
-		return nil, err
-	}
-	return l, nil
+	return newLink(a.At, conn, &s.port.proxy.memory), nil
 }
 
 // greet makes sure that the controller serves a new link. One that hangs, stops or has too many connections may have accepted
@@ -110,17 +116,17 @@ func (s *session) greet() error {
 	if s.route.served {
 		says = protocol.ResumedLink
 	}
-	loginHasShownIt := l.stream != nil && !s.isAnonymous() && says == protocol.PlainLink
+	loginHasShownIt := l.conn.IsStream() && !s.isAnonymous() && says == protocol.PlainLink
 	if !loginHasShownIt {
-		response, err := l.ask(protocol.VersionRequest(s.login.binary, says))
+		response, err := l.ask(protocol.VersionRequest(s.login.Binary, says))
 		if err != nil {
 			return err
 		}
-		if !s.login.binary && !bytes.HasPrefix(response, []byte("VERSION ")) {
-			return unexpected(response)
+		if !s.login.Binary && !bytes.HasPrefix(response, []byte("VERSION ")) {
+			return Unexpected(response)
 		}
 	}
-	if !l.to.responds() && s.port.Alternative(l.to) != nil { // it has begun to stop meanwhile
+	if !l.to.Responds() && s.port.controllers.Alternative(l.to) != nil { // it has begun to stop meanwhile
 		return retry.ErrSilent
 	}
 	return nil

@@ -160,7 +160,7 @@ func TestEachWriteIsExecutedAtMostOnceAndInOrder(t *testing.T) {
 
 func (s *stage) tryScript(m *modelCluster, shardOf [3]int, script []fate) {
 	synctest.Wait() // for the end of the last session
-	s.proxy.ports[0].history = retry.History{}
+	*s.proxy.ports[0].controllers.History() = retry.History{}
 	m.mu.Lock()
 	m.script, m.shardOf = script, shardOf
 	m.shards = [2]modelShard{{receipts: make(map[int]bool)}, {receipts: make(map[int]bool)}}

@@ -26,12 +26,12 @@ func isForeign(err error) bool {
 }
 
 // mustIdentify reports whether the address of c alone does not show that it is one of the cluster.
-func (c *controller) mustIdentify() bool {
-	return c.isLearned.Load() || slices.Contains(c.port.roster.Load().retired, c.addr)
+func (c *Controller) mustIdentify() bool {
+	return c.isLearned.Load() || slices.Contains(c.chooser.roster.Load().retired, c.addr)
 }
 
 // identify returns nil if a new trunk leads to the cluster of the roster.
-func (c *controller) identify(ctx context.Context, trunk *mux.Trunk) error {
+func (c *Controller) identify(ctx context.Context, trunk *mux.Trunk) error {
 	a, err := firstAnnouncement(ctx, trunk)
 	switch {
 	case err != nil:
@@ -43,13 +43,13 @@ func (c *controller) identify(ctx context.Context, trunk *mux.Trunk) error {
 	}
 	c.identifiedAs.Store(a.ID)
 	// If the members' addresses lead to the same new cluster, that has been founded anew on the same machines.
-	isSuccessor := func(other *controller) bool { return other.isLearned.Load() && other.identifiedAs.Load() == a.ID }
+	isSuccessor := func(other *Controller) bool { return other.isLearned.Load() && other.identifiedAs.Load() == a.ID }
 	switch {
-	case a.ID == c.port.roster.Load().id:
+	case a.ID == c.chooser.roster.Load().id:
 		return nil
 	case c.isLearned.Load():
 		return errStranger
-	case slices.ContainsFunc(c.port.all(), isSuccessor):
+	case slices.ContainsFunc(c.chooser.All(), isSuccessor):
 		return nil
 	}
 	return errRetired
@@ -70,7 +70,7 @@ func firstAnnouncement(ctx context.Context, trunk *mux.Trunk) (protocol.Announce
 	}
 	a, valid := protocol.ParseAnnouncement(line)
 	if !valid {
-		return protocol.Announcement{}, unexpected(line)
+		return protocol.Announcement{}, Unexpected(line)
 	}
 	return a, nil
 }

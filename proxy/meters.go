@@ -59,24 +59,24 @@ type meters struct {
 }
 
 // join returns the meter of a session that has just got its login. The session must leave it later.
-func (all *meters) join(as login) *meter {
-	if as.user == "" || as.user == all.ownUser {
+func (all *meters) join(as Login) *meter {
+	if as.User == "" || as.User == all.ownUser {
 		return &all.own
 	}
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	m := all.byUser[as.user]
+	m := all.byUser[as.User]
 	if m == nil {
-		m = &meter{user: as.user}
+		m = &meter{user: as.User}
 	}
 	if len(all.byUser) < maxMeters {
-		all.byUser[as.user] = m
+		all.byUser[as.User] = m
 	}
-	m.forgetLocked(as.password)
+	m.forgetLocked(as.Password)
 	if len(m.passwords) == maxPasswords {
 		m.forgetLocked(m.passwords[0])
 	}
-	m.passwords = append(m.passwords, as.password)
+	m.passwords = append(m.passwords, as.Password)
 	m.sessions++
 	return m
 }
@@ -97,20 +97,20 @@ func (all *meters) list() []*meter {
 }
 
 // loginOf returns the login with which m is reported. ok is false if there is no valid one.
-func (all *meters) loginOf(m *meter) (as login, ok bool) {
+func (all *meters) loginOf(m *meter) (as Login, ok bool) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if len(m.passwords) == 0 {
-		return login{}, m == &all.own
+		return Login{}, m == &all.own
 	}
-	return login{user: m.user, password: m.passwords[len(m.passwords)-1]}, true
+	return Login{User: m.user, Password: m.passwords[len(m.passwords)-1]}, true
 }
 
 // forgetPassword is called when a controller has rejected a login. To try it again would look like a client whose logins keep failing.
-func (all *meters) forgetPassword(m *meter, rejected login) {
+func (all *meters) forgetPassword(m *meter, rejected Login) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	m.forgetLocked(rejected.password)
+	m.forgetLocked(rejected.Password)
 }
 
 // removeIfUnused forgets the meter of a user that has no session, and no commands since the counts were taken. It reports whether it has.

@@ -61,7 +61,7 @@ func (s *session) payFirst(commands []command) {
 	if pt.debts.Count() == 0 {
 		return
 	}
-	keys := pt.keys.Load().(protocol.Keys)
+	keys := pt.controllers.Keys()
 	for i := range commands {
 		if keys == protocol.EventualKeys && commands[i].isTextGet() { // that level allows a miss, so nothing is gained by waiting
 			commands[i].skipKeys(s.debts().Has)
@@ -120,9 +120,9 @@ func neededKeys(commands []command) iter.Seq[[]byte] {
 }
 
 // debts returns those that may concern the keys of the session.
-func (s *session) debts() debt.View { return s.port.debts.ViewOf(s.login.user) }
+func (s *session) debts() debt.View { return s.port.debts.ViewOf(s.login.User) }
 
 // debtor returns the login that pays the debts of the session.
 func (s *session) debtor() debt.Login {
-	return debt.Login{User: s.login.user, Password: s.login.password}
+	return debt.Login{User: s.login.User, Password: s.login.Password}
 }

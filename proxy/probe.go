@@ -17,48 +17,14 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-const (
-	// probeEvery is the time between two probes of a controller. After one has failed, it is reconnectAfter.
-	probeEvery = 10 * time.Second
-	// probePause is the least such time.
-	probePause = time.Second
-	// samples is the number of round trips in a probe, and of the probes that count. Load delays some, and distance all.
-	samples = 3
-	// sameDistance is the difference of round trips that means nothing, in addition to half of the shorter one.
-	sameDistance = 200 * time.Microsecond
-)
+// samples is the number of round trips in a probe, and of the probes that count. Load delays some, and distance all.
+const samples = 3
 
 var errNoAnswer = errors.New("it does not answer")
 
-// probed is the result of the probes of a controller.
-type probed struct {
-	refusal   error         // why the last one has failed
-	roundTrip time.Duration // the shortest of late
-	measured  bool          // roundTrip is known
-}
-
-func (c *controller) lastProbe() probed {
-	if p := c.probed.Load(); p != nil {
-		return *p
-	}
-	return probed{}
-}
-
-// admits reports whether c is ready, and a new link to it would work. Before the first probe, the standing connection is new
-// enough to tell.
-func (c *controller) admits() bool { return c.state().isReady() && c.lastProbe().refusal == nil }
-
-// isWithin reports whether the round trip exceeds the shortest one by at most so many margins.
-func (p probed) isWithin(margins int, shortest time.Duration) bool {
-	return p.measured && p.roundTrip <= shortest+time.Duration(margins)*(shortest/2+sameDistance)
-}
-
-// probeSoon asks for a probe.
-func (c *controller) probeSoon() { sleep.Wake(c.recheck) }
-
 // probe opens a connection now and then, as for a new client, until ctx ends. The standing connection cannot tell whether that
 // works, as it outlasts a change of the password or the CA.
-func (c *controller) probe(ctx context.Context) {
+func (c *Controller) probe(ctx context.Context) {
 	var recent []time.Duration
 	for wait := probeEvery; ctx.Err() == nil; {
 		select {
@@ -66,15 +32,15 @@ func (c *controller) probe(ctx context.Context) {
 		case <-time.After(wait - probePause):
 		case <-ctx.Done():
 		}
-		if !c.responds() {
+		if !c.Responds() {
 			continue
 		}
-		p, began := c.port.proxy, time.Now()
-		roundTrip, err := c.measure(ctx, network.Dialer(p.o.Net), p.o.Access.User != "")
+		d, began := c.dialer, time.Now()
+		roundTrip, err := c.measure(ctx, network.Dialer(d.o.Net), d.hasOwnLogin())
 		if ctx.Err() != nil {
 			return
 		}
-		result, hasStalled := c.lastProbe(), p.stalls.AnySince(began)
+		result, hasStalled := c.lastProbe(), d.o.Stalls.AnySince(began)
 		if hasStalled && errors.Is(err, errNoAnswer) {
 			wait = reconnectAfter
 			continue
@@ -93,22 +59,22 @@ func (c *controller) probe(ctx context.Context) {
 }
 
 // reportProbe records the result of a probe, and lets the port react.
-func (c *controller) reportProbe(now probed) {
+func (c *Controller) reportProbe(now probed) {
 	switch before := c.lastProbe(); {
-	case now.refusal != nil && !c.responds(): // its state tells that, and must not be held against its next process
+	case now.refusal != nil && !c.Responds(): // its state tells that, and must not be held against its next process
 		return
 	case now.refusal != nil && before.refusal == nil:
-		c.port.log.Error("new connections to a controller fail", zap.Stringer("controller", c), zap.Error(now.refusal))
+		c.chooser.o.Log.Error("new connections to a controller fail", zap.Stringer("controller", c), zap.Error(now.refusal))
 	case now.refusal == nil && before.refusal != nil:
-		c.port.log.Info("new connections to a controller work again", zap.Stringer("controller", c))
+		c.chooser.o.Log.Info("new connections to a controller work again", zap.Stringer("controller", c))
 	}
 	c.probed.Store(&now)
-	c.port.reconsider()
+	c.chooser.reconsider()
 }
 
 // isPaused reports whether the machine of c accepts a connection that c does not answer. It waits for reconnectAfter, unless it can say no.
-func (c *controller) isPaused(ctx context.Context) bool {
-	o, isAccepted := &c.port.proxy.o, false
+func (c *Controller) isPaused(ctx context.Context) bool {
+	o, isAccepted := &c.dialer.o, false
 	_, err := c.measure(ctx, func(ctx context.Context, kind, addr string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, mostSilence)
 		defer cancel()
@@ -121,7 +87,7 @@ func (c *controller) isPaused(ctx context.Context) bool {
 
 // measure opens a connection, with the proxy's own login if logsIn is set, and returns its shortest round trip. After reconnectAfter,
 // it fails with errNoAnswer.
-func (c *controller) measure(ctx context.Context, open network.DialFunc, logsIn bool) (time.Duration, error) {
+func (c *Controller) measure(ctx context.Context, open network.DialFunc, logsIn bool) (time.Duration, error) {
 	end := time.Now().Add(reconnectAfter)
 	ctx, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
@@ -133,15 +99,15 @@ func (c *controller) measure(ctx context.Context, open network.DialFunc, logsIn 
 }
 
 // openForProbe opens a connection like that of a new link.
-func (c *controller) openForProbe(ctx context.Context, open network.DialFunc, logsIn bool) (net.Conn, error) {
+func (c *Controller) openForProbe(ctx context.Context, open network.DialFunc, logsIn bool) (net.Conn, error) {
 	if !logsIn {
 		return c.dialAnonymously(ctx, open, func(socket net.Conn) net.Conn { return socket })
 	}
-	conn, _, err := c.dial(ctx, open, login{})
-	return conn, err
+	conn, err := c.dial(ctx, open, Login{})
+	return conn.Conn, err
 }
 
-func (c *controller) timeRoundTrips(ctx context.Context, open network.DialFunc, logsIn bool) (time.Duration, error) {
+func (c *Controller) timeRoundTrips(ctx context.Context, open network.DialFunc, logsIn bool) (time.Duration, error) {
 	conn, err := c.openForProbe(ctx, open, logsIn)
 	if err != nil {
 		return 0, err
@@ -158,7 +124,7 @@ func (c *controller) timeRoundTrips(ctx context.Context, open network.DialFunc, 
 			return 0, err
 		}
 		if !bytes.HasPrefix(line, []byte("VERSION ")) && !protocol.IsUnauthenticated(line) {
-			return 0, unexpected(line)
+			return 0, Unexpected(line)
 		}
 		shortest = min(shortest, time.Since(began))
 	}

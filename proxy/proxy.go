@@ -13,7 +13,6 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/internal/resource/sleep"
-	"github.com/attunekv/attune/internal/transport/lookup"
 	"github.com/attunekv/attune/internal/transport/network"
 	"github.com/attunekv/attune/internal/transport/pauses"
 	"github.com/attunekv/attune/proxy/cache"
@@ -88,27 +87,23 @@ type Proxy struct {
 	memory  memory
 	windows memory // for the responses that wait in streams
 	counts  counts
-	names   lookup.Resolver
+	dialer  *Dialer
 	slots   slots
 	readers readers
 	stalls  *pauses.Detector
-	cache   *cache.Cache   // nil without Options.Cache
-	trunks  sync.WaitGroup // waits for their goroutines
+	cache   *cache.Cache // nil without Options.Cache
 
 	stopping chan struct{} // closed when the context of Serve ends
 }
 
 // New returns a proxy that does not accept connections yet.
 func New(o Options) *Proxy {
-	if o.IsLocal == nil {
-		o.IsLocal = isLocal
-	}
 	p := &Proxy{o: o, seed: cmp.Or(o.Former.Seed, rand.Uint64()), memory: memory{limit: o.Memory}, stopping: make(chan struct{})}
 	p.stalls = pauses.NewDetector(pauses.CheckEvery, pauses.IsLate)
 	p.windows.limit = o.Memory / windowShare
-	if o.Net != nil {
-		p.names.Source = o.Net.LookupIP
-	}
+	p.dialer = NewDialer(DialerOptions{
+		Access: o.Access, Password: o.Password, Seed: p.seed, IsLocal: o.IsLocal, Net: o.Net, Windows: &p.windows, Stalls: p.stalls,
+	})
 	p.cache = newCache(&o)
 	p.readers.held = make(map[*reader]bool)
 	for _, slot := range o.Former.Slots {
@@ -144,7 +139,7 @@ func (p *Proxy) Serve(ctx context.Context) {
 		following.Go(func() { pt.debts.PayAll(running) })
 		following.Go(func() { pt.reportAll(running) })
 		if p.o.Debts != nil {
-			following.Go(func() { pt.storeRosters(running) })
+			following.Go(func() { pt.controllers.StoreRosters(running) })
 		}
 	}
 	<-ctx.Done()
@@ -162,8 +157,7 @@ func (p *Proxy) Serve(ctx context.Context) {
 	overdue.Stop()
 	abort()
 	following.Wait()
-	p.trunks.Wait()
-	p.names.Close()
+	p.dialer.Close()
 }
 
 // keepDebts reads the debts that an earlier process has left, and keeps the files up to date until stop is called.
@@ -199,17 +193,16 @@ func (p *Proxy) warnOfUnusedFiles() {
 func (p *Proxy) Try(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var following sync.WaitGroup
-	defer p.names.Close()
-	defer p.trunks.Wait()
+	defer p.dialer.Close()
 	defer following.Wait()
 	defer cancel()
 	p.follow(ctx, &following)
 	p.awaitStart()
 	for _, pt := range p.ports {
-		if !pt.mustBeReady(p.o.Former.Ports) {
+		if !pt.mustBeReady(p.o.Former) {
 			continue
 		}
-		for err := pt.ready(); err != nil; err = pt.ready() {
+		for err := pt.controllers.Ready(); err != nil; err = pt.controllers.Ready() {
 			if !sleep.For(ctx, retry.Pause) {
 				return err
 			}
@@ -221,18 +214,13 @@ func (p *Proxy) Try(ctx context.Context) error {
 // follow starts the ports, which follow their controllers until ctx ends.
 func (p *Proxy) follow(ctx context.Context, following *sync.WaitGroup) {
 	for _, pt := range p.ports {
-		following.Go(func() { pt.followAll(ctx) })
-		following.Go(func() { pt.start(ctx) })
-		if pt.learns {
-			following.Go(func() { pt.learn(ctx) })
-			following.Go(func() { pt.measureMembers(ctx) })
-		}
+		following.Go(func() { pt.controllers.Run(ctx) })
 	}
 }
 
-// awaitStart returns when all ports serve clients, which is within firstStatesWait after Serve or Try has begun.
+// awaitStart returns when all ports serve clients, which is within 0.5 s after Serve or Try has begun.
 func (p *Proxy) awaitStart() {
 	for _, pt := range p.ports {
-		<-pt.started
+		<-pt.controllers.Started()
 	}
 }

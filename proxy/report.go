@@ -3,7 +3,6 @@ package proxy
 import (
 	"bufio"
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -17,12 +16,16 @@ import (
 // A port tells its current controller how the commands of each login have fared since the last report. Each command is in one report
 // only, so the figures of all controllers add up. See docs/design/admin.md.
 
+// reportTimeout is how long a report waits for its link and its response.
+const reportTimeout = 3 * time.Second
+
 // reporter is the state of the reports for one meter.
 type reporter struct {
 	unsent usage.Counts // no controller has confirmed these
 	since  time.Time    // when the time of unsent began; zero before the first report
 
-	link      *link       // nil until the next report opens one
+	link      *Conn       // nil until the next report opens one
+	to        *Controller // where link leads
 	unwatch   func() bool // ends the watch that closes link with the standing connection
 	password  string
 	responses *bufio.Reader
@@ -32,7 +35,7 @@ type reporter struct {
 func (r *reporter) closeLink() {
 	if r.link != nil {
 		r.unwatch()
-		r.link.close()
+		r.link.Abort()
 		r.link = nil
 	}
 }
@@ -61,7 +64,7 @@ func (pt *port) reportAll(ctx context.Context) {
 
 // report sends the counts of a meter, or keeps them for the next time.
 func (pt *port) report(ctx context.Context, m *meter, now time.Time) {
-	r, to := &m.reporter, pt.current.Load()
+	r, to := &m.reporter, pt.controllers.Current()
 	counts, owed := m.take(), pt.owedBy(m)
 	r.unsent.Add(&counts)
 	if r.unsent == (usage.Counts{}) && owed == 0 && pt.meters.removeIfUnused(m) {
@@ -72,20 +75,20 @@ func (pt *port) report(ctx context.Context, m *meter, now time.Time) {
 	switch {
 	case now.Sub(r.since) > usage.MaxInterval:
 		r.restart(now)
-	case to == nil || !to.responds():
+	case to == nil || !to.Responds():
 		r.closeLink()
-	case !hasLogin || !to.takesReportsOf(as):
+	case !hasLogin || !to.TakesReportsOf(as):
 		r.closeLink()
 		r.restart(now)
 	default:
 		o := &pt.proxy.o
-		err := r.send(ctx, to, as, &usage.Report{
+		err := r.send(ctx, pt, to, as, &usage.Report{
 			Source: usage.Source{Machine: usage.Text(o.Machine), Listen: usage.Text(pt.name())}, Version: usage.Text(o.Release),
 			Interval: now.Sub(r.since).Milliseconds(), Owed: uint64(owed), Counts: r.unsent,
 		})
 		if err == nil {
 			r.restart(now)
-		} else if isRejection(err) {
+		} else if IsRejection(err) {
 			pt.meters.forgetPassword(m, as)
 		}
 	}
@@ -100,25 +103,15 @@ func (pt *port) owedBy(m *meter) int {
 	return owed
 }
 
-// takesReportsOf reports whether c has the command report, and admits a stream with a login, which may be empty.
-func (c *controller) takesReportsOf(as login) bool {
-	n := c.latest()
-	isAnonymous := as.user == "" && c.port.meters.ownUser == ""
-	return n.takesReports && !(isAnonymous && n.logins == protocol.RequiredLogins)
-}
-
-var errNoTrunk = errors.New("the controller has no trunk for new links")
-
 // send returns nil if the controller has confirmed the report. The link stays open, as a login costs the controller more than a report.
-func (r *reporter) send(ctx context.Context, to *controller, as login, report *usage.Report) error {
-	ctx, cancel := context.WithTimeout(ctx, reconnectAfter)
+func (r *reporter) send(ctx context.Context, pt *port, to *Controller, as Login, report *usage.Report) error {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	if err := r.connect(ctx, to, as); err != nil {
+	if err := r.connect(ctx, to, as, pt.proxy.dialer.Password(as)); err != nil {
 		return err
 	}
-	l := r.link
-	defer context.AfterFunc(ctx, func() { l.socket.Close() })()
-	_, _ = l.conn.Write(protocol.ReportCommand(report.Encode())) // if it fails, so does the read
+	defer context.AfterFunc(ctx, r.link.Abort)()
+	_, _ = r.link.Write(protocol.ReportCommand(report.Encode())) // if it fails, so does the read
 	response, _, err := r.responses.ReadLine()
 	if err != nil {
 		r.closeLink()
@@ -129,30 +122,30 @@ func (r *reporter) send(ctx context.Context, to *controller, as login, report *u
 	if !r.isRefused {
 		return nil
 	}
-	err = unexpected(response)
+	err = Unexpected(response)
 	if !wasRefused {
-		to.port.log.Warn("a controller refuses the reports of this proxy", zap.Stringer("controller", to), zap.Error(err))
+		pt.log.Warn("a controller refuses the reports of this proxy", zap.Stringer("controller", to), zap.Error(err))
 	}
 	r.closeLink()
 	return err
 }
 
 // connect makes the link lead to a controller, with the present password of a login.
-func (r *reporter) connect(ctx context.Context, to *controller, as login) error {
+func (r *reporter) connect(ctx context.Context, to *Controller, as Login, password string) error {
 	const longestResponse = 256
-	password := to.port.proxy.access(as).Password
-	if r.link != nil && r.link.to == to && r.password == password && r.link.isFit(false) {
+	if r.link != nil && r.to == to && r.password == password && r.link.IsFit(time.Time{}) {
 		return nil
 	}
 	r.closeLink()
-	if to.trunkForLinks() == nil {
-		return errNoTrunk
-	}
-	l, err := openLink(ctx, to, as)
+	link, err := to.OpenStream()
 	if err != nil {
 		return err
 	}
-	r.link, r.password, r.responses = l, password, bufio.NewReaderSize(l.conn, longestResponse)
-	r.unwatch = context.AfterFunc(*to.following.Load(), func() { l.socket.Close() }) // a controller that stops would wait for it
+	link.Conn, err = to.LogIn(ctx, link.Conn, as)
+	if err != nil {
+		return err
+	}
+	r.link, r.to, r.password, r.responses = &link, to, password, bufio.NewReaderSize(link.Conn, longestResponse)
+	r.unwatch = link.AbortWithStanding() // a controller that stops would wait for it
 	return nil
 }

@@ -39,7 +39,7 @@ func TestMeterKeepsFewPasswords(t *testing.T) {
 	all := meters{byUser: make(map[string]*meter)}
 	var m *meter
 	for i := range 4 * maxPasswords {
-		m = all.join(login{user: "shop", password: fmt.Sprint(i / 2)})
+		m = all.join(Login{User: "shop", Password: fmt.Sprint(i / 2)})
 	}
 	if len(m.passwords) != maxPasswords || m.passwords[0] != fmt.Sprint(maxPasswords) {
 		t.Errorf("the meter keeps %q", m.passwords)

@@ -22,15 +22,15 @@ import (
 // A roster outlasts a reload in the handover, and a restart in a file of the state directory. Both have a [reload.Roster].
 
 // rosterFile returns the name of that file. It has the version of the format, so a release leaves the files of a later one alone.
-func (pt *port) rosterFile() string { return "members-1@" + url.QueryEscape(pt.name()) }
+func (ch *Chooser) rosterFile() string { return "members-1@" + url.QueryEscape(ch.o.Listen) }
 
 // saveRoster returns nil if the port knows no members.
-func (pt *port) saveRoster() *reload.Roster {
-	r := pt.roster.Load()
+func (ch *Chooser) saveRoster() *reload.Roster {
+	r := ch.roster.Load()
 	if len(r.members) == 0 {
 		return nil
 	}
-	saved := &reload.Roster{Settings: pt.addrs, ID: r.id, Retired: r.retired}
+	saved := &reload.Roster{Settings: ch.o.Controllers, ID: r.id, Retired: r.retired}
 	for _, e := range r.members {
 		saved.Members = append(saved.Members, e.save())
 	}
@@ -38,25 +38,25 @@ func (pt *port) saveRoster() *reload.Roster {
 }
 
 // restoreRoster takes over a roster, which may be nil. It does not if an address has left the settings, as these may now mean another cluster.
-func (pt *port) restoreRoster(saved *reload.Roster) {
-	hasLeft := func(addr string) bool { return !slices.Contains(pt.addrs, addr) }
-	if !pt.learns || saved == nil || slices.ContainsFunc(saved.Settings, hasLeft) {
+func (ch *Chooser) restoreRoster(saved *reload.Roster) {
+	hasLeft := func(addr string) bool { return !slices.Contains(ch.o.Controllers, addr) }
+	if !ch.o.Learns || saved == nil || slices.ContainsFunc(saved.Settings, hasLeft) {
 		return
 	}
 	r := &roster{id: saved.ID, retired: saved.Retired}
 	for _, m := range saved.Members {
 		r.members = append(r.members, endpoint{m.Address, m.IP})
 	}
-	pt.proxy.sortByPreference(r.members)
-	pt.roster.Store(r)
+	ch.dialer.sortByPreference(r.members)
+	ch.roster.Store(r)
 }
 
 // readRoster takes over the roster of an earlier process.
-func (pt *port) readRoster() {
-	if pt.proxy.o.Debts == nil {
+func (ch *Chooser) readRoster() {
+	if ch.o.Files == nil {
 		return
 	}
-	text, err := pt.proxy.o.Debts.ReadFile(pt.rosterFile())
+	text, err := ch.o.Files.ReadFile(ch.rosterFile())
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -65,9 +65,9 @@ func (pt *port) readRoster() {
 		saved, err = parseRoster(text)
 	}
 	if err != nil {
-		pt.log.Warn("cannot read the members of the cluster from state-dir", zap.String("file", pt.rosterFile()), zap.Error(err))
+		ch.o.Log.Warn("cannot read the members of the cluster from state-dir", zap.String("file", ch.rosterFile()), zap.Error(err))
 	}
-	pt.restoreRoster(saved)
+	ch.restoreRoster(saved)
 }
 
 func parseRoster(text []byte) (*reload.Roster, error) {
@@ -87,12 +87,12 @@ func parseRoster(text []byte) (*reload.Roster, error) {
 	return saved, nil
 }
 
-// storeRosters keeps the file up to date until ctx ends. It has a goroutine of its own, so that a disk that hangs holds up nothing else.
-func (pt *port) storeRosters(ctx context.Context) {
+// StoreRosters keeps the file up to date until ctx ends. It needs [ChooserOptions.Files], and a goroutine of its own, so that a disk that hangs holds up nothing else.
+func (ch *Chooser) StoreRosters(ctx context.Context) {
 	for isFailing := false; ; {
-		err := pt.storeRoster()
+		err := ch.storeRoster()
 		if err != nil && !isFailing {
-			pt.log.Warn("cannot store the members of the cluster in state-dir, so a restart may forget them", zap.Error(err))
+			ch.o.Log.Warn("cannot store the members of the cluster in state-dir, so a restart may forget them", zap.Error(err))
 		}
 		isFailing = err != nil
 		var again <-chan time.Time
@@ -100,7 +100,7 @@ func (pt *port) storeRosters(ctx context.Context) {
 			again = time.After(probeEvery)
 		}
 		select {
-		case <-pt.mustStore:
+		case <-ch.mustStore:
 		case <-again:
 		case <-ctx.Done():
 			return
@@ -108,16 +108,16 @@ func (pt *port) storeRosters(ctx context.Context) {
 	}
 }
 
-func (pt *port) storeRoster() error {
+func (ch *Chooser) storeRoster() error {
 	var text []byte
-	if saved := pt.saveRoster(); saved != nil {
+	if saved := ch.saveRoster(); saved != nil {
 		// Each process has another order of preference, which is no reason to write.
 		slices.SortFunc(saved.Members, func(a, b reload.Controller) int { return cmp.Compare(a.Address+a.IP, b.Address+b.IP) })
 		text, _ = json.Marshal(saved) // all of its fields can be encoded
 	}
-	dir := pt.proxy.o.Debts
-	if stored, _ := dir.ReadFile(pt.rosterFile()); bytes.Equal(stored, text) { // one that cannot be read is replaced
+	dir := ch.o.Files
+	if stored, _ := dir.ReadFile(ch.rosterFile()); bytes.Equal(stored, text) { // one that cannot be read is replaced
 		return nil
 	}
-	return dir.ReplaceFile(pt.rosterFile(), text)
+	return dir.ReplaceFile(ch.rosterFile(), text)
 }

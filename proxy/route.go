@@ -17,13 +17,13 @@ type route struct {
 	// home is the link of the last command that was served, while it is open. It is kept during the attempts at other
 	// controllers, as the session may return to it if these serve nothing.
 	home   *link
-	last   *controller // that of the last link; nil after a reload
+	last   *Controller // that of the last link; nil after a reload
 	usedAt time.Time   // when the last link was last used
 	served bool        // some controller has executed a command, so further links continue a session
 }
 
 // stayAt reports whether the link leads to c, and can take a round. Otherwise the session leaves it.
-func (r *route) stayAt(c *controller, writes bool) bool {
+func (r *route) stayAt(c *Controller, writes bool) bool {
 	leadsThere := r.link != nil && r.link.to == c
 	switch {
 	case leadsThere && r.link.isFit(writes):
@@ -36,8 +36,8 @@ func (r *route) stayAt(c *controller, writes bool) bool {
 }
 
 // settling returns how much of settleTime is left before the session may use c.
-func (r *route) settling(c *controller) time.Duration {
-	allKeysOrdered := c.latest().once == protocol.OnceAll
+func (r *route) settling(c *Controller) time.Duration {
+	allKeysOrdered := c.Status().Once == protocol.OnceAll
 	if r.last == c || allKeysOrdered {
 		return 0
 	}
@@ -45,7 +45,7 @@ func (r *route) settling(c *controller) time.Duration {
 }
 
 // returnHome reports whether the home link leads to c, and can take a round. It is then the link.
-func (r *route) returnHome(c *controller, writes bool) bool {
+func (r *route) returnHome(c *Controller, writes bool) bool {
 	if r.home == nil || r.home.to != c {
 		return false
 	}

@@ -2,15 +2,11 @@ package proxy
 
 import (
 	"cmp"
-	"context"
 	"maps"
 	"math"
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/attunekv/attune/internal/resource/sleep"
-	"github.com/attunekv/attune/internal/transport/network"
 )
 
 // Each controller that a port follows costs both sides ten announcements a second. So a port follows only a few of the members that
@@ -76,57 +72,6 @@ func (s *shortlist) first(count int, members []endpoint) []endpoint {
 		return cmp.Or(x.recentFailure().Compare(y.recentFailure()), distance(x)-distance(y))
 	})
 	return ranked[:min(count, len(ranked))]
-}
-
-// learnedLimit returns how many learned members the port follows. Only the leader of a shard lends items, so a cache needs all.
-func (pt *port) learnedLimit() int {
-	if pt.proxy.cache != nil {
-		return maxPerName
-	}
-	return maxLearned
-}
-
-// shortlisted returns the members to follow, besides the endpoints of the settings.
-func (pt *port) shortlisted(r *roster, listed []endpoint) []endpoint {
-	inUse := pt.former
-	if c := pt.current.Load(); c != nil && pt.hasStarted() {
-		inUse = c.endpoint
-	}
-	for _, c := range pt.all() {
-		if c.isLearned.Load() && c.hasFailed() {
-			pt.shortlist.update(c.endpoint, func(n *note) { n.failedAt = time.Now() })
-		}
-	}
-	others := slices.DeleteFunc(slices.Clone(r.members), func(e endpoint) bool { return slices.ContainsFunc(listed, e.isAt) })
-	chosen := pt.shortlist.first(pt.learnedLimit(), others)
-	if slices.Contains(others, inUse) && !slices.Contains(chosen, inUse) {
-		chosen = append(chosen, inUse)
-	}
-	return chosen
-}
-
-// hasFailed reports whether another member should be followed in place of c. An election is no reason.
-func (c *controller) hasFailed() bool {
-	n := c.latest()
-	isUnfit := n.state != unknown && (n.state != ready || !c.admits())
-	return n.state == unreachable || (isUnfit && time.Since(n.since) >= reconnectAfter)
-}
-
-// measureMembers finds the round trip to each member once, without a login, unless all of them are followed. It returns when ctx ends.
-func (pt *port) measureMembers(ctx context.Context) {
-	p := pt.proxy
-	for sleep.For(ctx, lookupEvery) {
-		for _, e := range pt.shortlist.unmeasured(pt.learnedLimit()) {
-			began, c := time.Now(), &controller{endpoint: e, port: pt}
-			roundTrip, err := c.measure(ctx, network.Dialer(p.o.Net), false)
-			switch {
-			case err != nil:
-				pt.shortlist.update(e, func(n *note) { n.failedAt = time.Now() })
-			case !p.stalls.AnySince(began):
-				pt.shortlist.update(e, func(n *note) { n.probed = probed{roundTrip: roundTrip, measured: true} })
-			}
-		}
-	}
 }
 
 // unmeasured returns the members whose round trip is due to be measured. There are none unless they are more than count.

@@ -5,9 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
-	"golang.org/x/sys/unix"
-
 	"github.com/attunekv/attune/internal/transport/pauses"
 	"github.com/attunekv/attune/proxy/sockets"
 )
@@ -58,34 +55,5 @@ func TestKernelTellsWhenAConnectionWasOpened(t *testing.T) {
 	opened := s.arrival.unreadSince.Add(-time.Since(called)) // however long the call has taken
 	if opened.After(after) || s.arrival.unreadSince.Before(before.Add(-3*sockets.Tick)) {
 		t.Errorf("a connection from %v counts from %v", before, s.arrival.unreadSince)
-	}
-}
-
-// A path with a wrong MTU loses larger ones, and all clients would wait for them.
-func TestControllerSendsSmallPacketsOnTheMainLane(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	c := &controller{addr: l.Addr().String(), port: &port{proxy: New(Options{Log: zap.NewNop()})}}
-	go c.openStanding(t.Context())
-	far, err := l.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer far.Close()
-	raw, err := far.(*net.TCPConn).SyscallConn()
-	if err != nil {
-		t.Fatal(err)
-	}
-	err = raw.Control(func(fd uintptr) {
-		const headers = 60
-		if size, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG); err != nil || size+headers > 1280 {
-			t.Errorf("a segment has %d bytes: %v", size, err)
-		}
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 }

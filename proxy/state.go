@@ -19,16 +19,7 @@ var _ reload.Proxy = (*Proxy)(nil)
 func (p *Proxy) Controllers() reload.State {
 	state := reload.State{Seed: p.seed}
 	for _, pt := range p.ports {
-		saved := reload.PortState{Listener: pt.name(), Roster: pt.saveRoster()}
-		for _, c := range pt.all() {
-			if !c.isLearned.Load() {
-				saved.Controllers = append(saved.Controllers, c.save())
-			}
-		}
-		if c := pt.current.Load(); c != nil {
-			saved.Current, saved.Serves = c.save(), c.state().isReady()
-		}
-		state.Ports = append(state.Ports, saved)
+		state.Ports = append(state.Ports, pt.controllers.Save())
 	}
 	return state
 }
@@ -57,28 +48,9 @@ func (p *Proxy) save(sessions []*session, free []attune.WriteID) reload.State {
 	return state
 }
 
-func (e endpoint) save() reload.Controller { return reload.Controller{Address: e.addr, IP: e.ip} }
-
 func saveSlot(id attune.WriteID) reload.Slot { return reload.Slot{ID: id.Slot, Round: id.Round} }
 
 func restoreSlot(s reload.Slot) attune.WriteID { return attune.WriteID{Slot: s.ID, Round: s.Round} }
-
-// restore gives a new port the lookups, the members and the choice of the former program, so that its clients neither wait nor move.
-// Without such a port, it takes the members from the state directory.
-func (pt *port) restore(former []reload.PortState) {
-	i := slices.IndexFunc(former, func(saved reload.PortState) bool { return saved.Listener == pt.name() })
-	if i < 0 {
-		pt.readRoster()
-		return
-	}
-	pt.restoreRoster(former[i].Roster)
-	pt.former = endpoint{former[i].Current.Address, former[i].Current.IP}
-	for _, c := range former[i].Controllers {
-		if at := slices.Index(pt.addrs, c.Address); at >= 0 {
-			pt.names[at].endpoints = append(pt.names[at].endpoints, endpoint{c.Address, c.IP})
-		}
-	}
-}
 
 // saveTime returns how long before a pause something was, which does not depend on the wall clock. Only the zero time gives 0.
 func saveTime(at, pausedAt time.Time) time.Duration {
@@ -134,18 +106,18 @@ func (pt *port) restoreDebts(debtor reload.Debtor, pausedAt time.Time) {
 
 // mustBeReady reports whether a reload needs this port to be ready. During an outage, a reload cannot make a port worse. A port
 // at a new address shares the outage only if all former ports have it.
-func (pt *port) mustBeReady(former []reload.PortState) bool {
-	if i := slices.IndexFunc(former, func(saved reload.PortState) bool { return saved.Listener == pt.name() }); i >= 0 {
-		return former[i].Serves
+func (pt *port) mustBeReady(former reload.State) bool {
+	if saved := pt.stateIn(former); saved != nil {
+		return saved.Serves
 	}
-	return slices.ContainsFunc(former, func(saved reload.PortState) bool { return saved.Serves })
+	return slices.ContainsFunc(former.Ports, func(saved reload.PortState) bool { return saved.Serves })
 }
 
 func (s *session) save(pausedAt time.Time) reload.Client {
 	return reload.Client{
 		Conn: rawio.Unwrap(s.client), Listener: s.listener.Addr().String(),
 		Input: s.in.bytes(), Discard: s.discard.bytes, DiscardLine: s.discard.line, Parser: reload.Parser(s.parser.State()),
-		User: []byte(s.login.user), Password: []byte(s.login.password), MayLogIn: !s.hasCommands,
+		User: []byte(s.login.User), Password: []byte(s.login.Password), MayLogIn: !s.hasCommands,
 		Served: s.route.served, OwesError: s.owesError, Slot: saveSlot(s.numbering.First),
 		UnreadFor: saveTime(s.arrival.unreadSince, pausedAt),
 	}
@@ -156,7 +128,7 @@ func (s *session) resume(c *reload.Client, pausedAt time.Time) {
 	s.in.adopt(c.Input)
 	s.discard = discard{bytes: c.Discard, line: c.DiscardLine}
 	s.parser.SetState(protocol.ParserState(c.Parser))
-	s.login = login{user: string(c.User), password: string(c.Password), binary: c.Parser.Binary}
+	s.login = Login{User: string(c.User), Password: string(c.Password), Binary: c.Parser.Binary}
 	s.hasCommands = c.Served && !c.MayLogIn
 	s.owesError = c.OwesError
 	s.arrival.unreadSince = restoreTime(c.UnreadFor, pausedAt)

@@ -32,7 +32,7 @@ func (s *session) tunnel() {
 	s.ended = true
 	defer s.route.closeAll()
 	s.leaveReaders() // it has no place between two commands
-	a := retry.Single(s.port, s.port.Current(), retry.Writes, time.Now())
+	a := retry.Single(s.port.controllers, s.port.controllers.Current(), retry.Writes, time.Now())
 	connected := false
 	if a.At != nil {
 		_, err := s.connect(&a)
@@ -47,11 +47,11 @@ func (s *session) tunnel() {
 	inputEnded := make(chan struct{})
 	go func() {
 		defer close(inputEnded)
-		_, _ = io.Copy(l.conn, io.MultiReader(bytes.NewReader(s.in.bytes()), s.client)) // either side may end
+		_, _ = io.Copy(l.conn.Conn, io.MultiReader(bytes.NewReader(s.in.bytes()), s.client)) // either side may end
 		l.conn.SetReadDeadline(time.Now().Add(lastResponses))
 	}()
 	s.passResponses(l, inputEnded)
-	l.socket.Close()
+	l.conn.Abort()
 	s.client.Close()
 	<-inputEnded
 }

@@ -12,14 +12,10 @@ import (
 	"github.com/attunekv/attune/proxy/retry"
 )
 
-const (
-	// checkEvery is how often a session that waits for a controller considers giving it up.
-	checkEvery = pauses.CheckEvery
-	// stuckAfter is the number of retransmissions after which a link counts as stuck. They take at least 0.6 s.
-	stuckAfter = 2
-)
+// checkEvery is how often a session that waits for a controller considers giving it up.
+const checkEvery = pauses.CheckEvery
 
-var errTooManyConnections = unexpected([]byte(tooManyConnections))
+var errTooManyConnections = Unexpected([]byte(tooManyConnections))
 
 // isRefusal reports whether a controller has answered a new link with errTooManyConnections.
 func isRefusal(input []byte) bool { return bytes.HasPrefix(input, []byte(tooManyConnections)) }
@@ -55,8 +51,8 @@ func (l *link) next(relay protocol.Relay) (part, error) {
 			return part{bytes: l.in.take(len(input)), unread: size - len(input), more: more}, nil
 		case size == 0 && len(input) >= ownBuffer && !l.in.reserve(2*len(input)): // a long statistic
 			return part{}, protocol.ErrResponse
-		case size > 0 && l.stream != nil:
-			l.stream.Expect(size - len(input))
+		case size > 0:
+			l.conn.Expect(size - len(input))
 		}
 		if err := l.in.fill(l); err != nil {
 			return part{}, err
@@ -95,8 +91,8 @@ func (l *link) stopsWaiting(waited time.Duration, now time.Time) error {
 	case l.wait.isGreeting:
 		return a.StopsGreeting(waited, now)
 	}
-	if l.resetsTrunk(a) && !l.to.responds() { // that would fail the later writes of other clients before their time
-		waited = min(waited, l.to.lastWriteWithoutReceipt.age(now))
+	if l.resetsTrunk(a) && !l.to.Responds() { // that would fail the later writes of other clients before their time
+		waited = min(waited, l.to.SinceWriteWithoutReceipt(now))
 	}
 	err := a.StopsWaiting(waited, now)
 	if l.wait.mayBeSlow && errors.Is(err, retry.ErrSlow) {
@@ -111,11 +107,10 @@ func (l *link) stopsWaiting(waited time.Duration, now time.Time) error {
 // leavesStuckLink moves the port if writes do not reach a controller that still announces. Announcements are small, so they also
 // pass on a path that loses large packets. It returns ErrStuck if the writes leave, too.
 func (l *link) leavesStuckLink() error {
-	if !l.to.responds() || !l.isStuck() {
+	if !l.to.Responds() || !l.conn.IsStuck() {
 		return nil
 	}
-	pt := l.to.port
-	pt.failOver(l.to, pt.Alternative(l.to), retry.ErrStuck.Error())
+	l.to.Leave(retry.ErrStuck.Error())
 	if l.wait.attempt.LeavesStuckLink() {
 		return retry.ErrStuck
 	}

@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"net"
 	"slices"
 	"testing"
 
@@ -11,15 +10,10 @@ import (
 	"github.com/attunekv/attune/proxy/reload"
 )
 
-// addressOnly is a listener of which only the address is used.
-type addressOnly struct{ net.Listener }
-
-func (addressOnly) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 11211} }
-
-// idlePort returns a port that follows nothing.
-func idlePort(former reload.State, addrs ...string) *port {
-	given := Port{Listeners: []net.Listener{addressOnly{}}, Controllers: addrs, Learns: true}
-	return New(Options{Ports: []Port{given}, Former: former, Log: zap.NewNop()}).ports[0]
+// idleChooser returns a chooser that follows nothing.
+func idleChooser(former *reload.PortState, addrs ...string) *Chooser {
+	d := NewDialer(DialerOptions{IsLocal: func(string) bool { return false }})
+	return NewChooser(d, ChooserOptions{Controllers: addrs, Learns: true, Former: former, Log: zap.NewNop()})
 }
 
 func TestMembersCountOnlyIfOneIsReachedAsListed(t *testing.T) {
@@ -40,12 +34,12 @@ func TestMembersCountOnlyIfOneIsReachedAsListed(t *testing.T) {
 		{endpoint{"n1:8000", "192.0.2.1"}, 7, nil},
 		{endpoint{"unix:/run/attune.sock", ""}, 7, nil},
 	} {
-		pt := idlePort(reload.State{}, c.source.addr)
-		source := &controller{endpoint: c.source, port: pt}
+		ch := idleChooser(nil, c.source.addr)
+		source := &Controller{endpoint: c.source}
 		source.news.Store(&news{state: ready, id: c.id})
-		pt.controllers = []*controller{source}
+		ch.controllers = []*Controller{source}
 		var got []string
-		for _, e := range pt.reachable(source, list) {
+		for _, e := range ch.reachable(source, list) {
 			got = append(got, e.addr)
 		}
 		if !slices.Equal(got, c.want) {
@@ -55,13 +49,13 @@ func TestMembersCountOnlyIfOneIsReachedAsListed(t *testing.T) {
 }
 
 func TestReloadKeepsTheMembersUnlessAnAddressHasLeft(t *testing.T) {
-	before := idlePort(reload.State{}, "a:1", "b:1")
+	before := idleChooser(nil, "a:1", "b:1")
 	before.roster.Store(&roster{id: 7, members: []endpoint{{"c:1", "10.0.0.3"}}})
 	for _, c := range []struct {
 		addrs []string
 		keeps bool
 	}{{[]string{"b:1", "a:1"}, true}, {[]string{"a:1", "b:1", "d:1"}, true}, {[]string{"a:1", "d:1"}, false}} {
-		r := idlePort(before.proxy.Controllers(), c.addrs...).roster.Load()
+		r := idleChooser(new(before.Save()), c.addrs...).roster.Load()
 		if keeps := r.id == 7 && len(r.members) == 1; keeps != c.keeps {
 			t.Errorf("with %v, the roster is %+v", c.addrs, r)
 		}
@@ -75,10 +69,9 @@ func FuzzRosterFile(f *testing.F) {
 		if err != nil {
 			return
 		}
-		pt := idlePort(reload.State{}, saved.Settings...)
-		pt.proxy.o.IsLocal = func(string) bool { return false }
-		pt.restoreRoster(saved)
-		for _, e := range pt.roster.Load().members {
+		ch := idleChooser(nil, saved.Settings...)
+		ch.restoreRoster(saved)
+		for _, e := range ch.roster.Load().members {
 			if !e.server().IsTCP() || !e.isAt(e) {
 				t.Fatalf("%v is a member", e)
 			}
