@@ -77,7 +77,7 @@ CONCURRENT = $(SIMULATION) $(call OTHERS_WITH,^[[:space:]]+go |\.Go\b|"sync|sync
 # Packages that have tests which -short leaves out.
 SLOW = $(call OTHERS_WITH,attunetest\.Slow|testing\.Short)
 # The packages that have the race detector at every change.
-RACE_ALWAYS = ./controller ./proxy ./proxy/debt ./proxy/sockets
+RACE_ALWAYS = ./controller ./proxy ./proxy/debt ./proxy/sockets ./proxy/upstream
 # The race detector would make simulations ten times slower, and tests that move or measure much memory meaningless.
 NO_RACE = Test(Sim|Bulk)
 # The tests of cmd/attune that make test runs: they check promises of docs/topics/security.md, and start no cluster.

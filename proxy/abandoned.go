@@ -5,6 +5,7 @@ import (
 
 	"github.com/attunekv/attune/internal/transport/rawio"
 	"github.com/attunekv/attune/proxy/sockets"
+	"github.com/attunekv/attune/proxy/upstream"
 )
 
 // A write that a failure has delayed must not be executed once its client has given it up. But a socket does not tell a client that has
@@ -31,7 +32,7 @@ func (d *delay) noted() bool { return d.inputs > 0 }
 
 // noteSlowOpening notes a delay if a new link, begun at the given time, has taken longer than its distance explains. After a
 // wrong password, a controller delays logins for seconds. Until a probe has measured the distance, that may explain any time.
-func (s *session) noteSlowOpening(to *Controller, began time.Time) {
+func (s *session) noteSlowOpening(to *upstream.Controller, began time.Time) {
 	roundTrip, measured := to.RoundTrip()
 	if measured && time.Since(began) > slowOpening+openingTrips*roundTrip {
 		s.delay.note()

@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune/internal/transport/pauses"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
+	"github.com/attunekv/attune/proxy/upstream"
 )
 
 // connect makes the session's link lead to the controller of the attempt. reused is false if that link is new. After an error,
@@ -71,7 +72,7 @@ func (s *session) openAtOnce(a *attempt) *link {
 func (s *session) open(a attempt) (*link, error) {
 	conn, err := a.At.OpenStream()
 	switch {
-	case errors.Is(err, ErrNoTrunk):
+	case errors.Is(err, upstream.ErrNoTrunk):
 		return s.dial(a)
 	case err != nil:
 		return nil, err
@@ -123,7 +124,7 @@ func (s *session) greet() error {
 			return err
 		}
 		if !s.login.Binary && !bytes.HasPrefix(response, []byte("VERSION ")) {
-			return Unexpected(response)
+			return upstream.Unexpected(response)
 		}
 	}
 	if !l.to.Responds() && s.port.controllers.Alternative(l.to) != nil { // it has begun to stop meanwhile

@@ -6,6 +6,7 @@ import (
 	"github.com/attunekv/attune/internal/transport/mux"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
+	"github.com/attunekv/attune/proxy/upstream"
 )
 
 const (
@@ -17,10 +18,10 @@ const (
 
 // link is a session's way to a controller, with the responses that it has read there.
 type link struct {
-	to        *Controller
+	to        *upstream.Controller
 	usedAt    time.Time
 	sentAt    time.Time // when send was last called
-	conn      Conn
+	conn      upstream.Conn
 	owesLogin bool // the login is to go with the first requests
 	in        buffer
 	wait      wait
@@ -30,7 +31,7 @@ type link struct {
 }
 
 // newLink returns the link for a connection to a controller.
-func newLink(to *Controller, conn Conn, m *memory) *link {
+func newLink(to *upstream.Controller, conn upstream.Conn, m *memory) *link {
 	// Responses leave half of the memory to requests, as a response that does not fit can be passed on in pieces.
 	return &link{to: to, conn: conn, in: buffer{memory: m, limit: m.limit / 2}}
 }

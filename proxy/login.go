@@ -8,6 +8,7 @@ import (
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
+	"github.com/attunekv/attune/proxy/upstream"
 )
 
 // The proxy has no users. It tries a client's login at a controller, and repeats it on each further link of the session.
@@ -33,7 +34,9 @@ func (s *session) lacksLogin() bool {
 }
 
 // rejectsClient reports whether err says that the client's own login is not valid.
-func (s *session) rejectsClient(err error) bool { return IsRejection(err) && s.login.User != "" }
+func (s *session) rejectsClient(err error) bool {
+	return upstream.IsRejection(err) && s.login.User != ""
+}
 
 // logIn answers the parsed login.
 func (s *session) logIn() {
@@ -51,7 +54,7 @@ func (s *session) logIn() {
 // answerLogin answers the parsed login if err is nil or a rejection, and reports whether it has. A rejection ends the session, as
 // in memcached.
 func (s *session) answerLogin(err error) bool {
-	if err != nil && !IsRejection(err) {
+	if err != nil && !upstream.IsRejection(err) {
 		return false
 	}
 	s.out.add(s.request.AppendLogin(nil, err == nil))
@@ -94,7 +97,7 @@ func (s *session) atCurrent(try func(*attempt) error) error {
 			// A controller delays logins after a wrong password, so slowness is no reason to leave it.
 			err = try(new(retry.Single(s.port.controllers, c, retry.Reads, began)))
 		}
-		if err == nil || IsRejection(err) || !sleep.For(s.ctx, retry.Pause) {
+		if err == nil || upstream.IsRejection(err) || !sleep.For(s.ctx, retry.Pause) {
 			break
 		}
 	}

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"net"
 	"time"
+
+	"github.com/attunekv/attune/proxy/upstream"
 )
 
 // sendWithLogin sends a login, if there is one, and any reads in one write, and waits for the response to the login. After an error, the link must be closed.
-func (l *link) sendWithLogin(as Login, segments [][]byte) error {
+func (l *link) sendWithLogin(as upstream.Login, segments [][]byte) error {
 	l.owesLogin = false
 	_, err := l.to.LogIn(l.wait.ctx, loginAhead{l.conn.Conn, l, segments}, as)
 	return err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune/internal/report/usage"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/upstream"
 )
 
 // A report speaks only for its own login, so a port counts the commands of each user apart. report.go sends these counts.
@@ -59,7 +60,7 @@ type meters struct {
 }
 
 // join returns the meter of a session that has just got its login. The session must leave it later.
-func (all *meters) join(as Login) *meter {
+func (all *meters) join(as upstream.Login) *meter {
 	if as.User == "" || as.User == all.ownUser {
 		return &all.own
 	}
@@ -97,17 +98,17 @@ func (all *meters) list() []*meter {
 }
 
 // loginOf returns the login with which m is reported. ok is false if there is no valid one.
-func (all *meters) loginOf(m *meter) (as Login, ok bool) {
+func (all *meters) loginOf(m *meter) (as upstream.Login, ok bool) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if len(m.passwords) == 0 {
-		return Login{}, m == &all.own
+		return upstream.Login{}, m == &all.own
 	}
-	return Login{User: m.user, Password: m.passwords[len(m.passwords)-1]}, true
+	return upstream.Login{User: m.user, Password: m.passwords[len(m.passwords)-1]}, true
 }
 
 // forgetPassword is called when a controller has rejected a login. To try it again would look like a client whose logins keep failing.
-func (all *meters) forgetPassword(m *meter, rejected Login) {
+func (all *meters) forgetPassword(m *meter, rejected upstream.Login) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	m.forgetLocked(rejected.Password)

@@ -20,6 +20,7 @@ import (
 	"github.com/attunekv/attune/proxy/debt/debtfile"
 	"github.com/attunekv/attune/proxy/reload"
 	"github.com/attunekv/attune/proxy/retry"
+	"github.com/attunekv/attune/proxy/upstream"
 )
 
 const (
@@ -87,7 +88,7 @@ type Proxy struct {
 	memory  memory
 	windows memory // for the responses that wait in streams
 	counts  counts
-	dialer  *Dialer
+	dialer  *upstream.Dialer
 	slots   slots
 	readers readers
 	stalls  *pauses.Detector
@@ -101,7 +102,7 @@ func New(o Options) *Proxy {
 	p := &Proxy{o: o, seed: cmp.Or(o.Former.Seed, rand.Uint64()), memory: memory{limit: o.Memory}, stopping: make(chan struct{})}
 	p.stalls = pauses.NewDetector(pauses.CheckEvery, pauses.IsLate)
 	p.windows.limit = o.Memory / windowShare
-	p.dialer = NewDialer(DialerOptions{
+	p.dialer = upstream.NewDialer(upstream.DialerOptions{
 		Access: o.Access, Password: o.Password, Seed: p.seed, IsLocal: o.IsLocal, Net: o.Net, Windows: &p.windows, Stalls: p.stalls,
 	})
 	p.cache = newCache(&o)

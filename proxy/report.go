@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune/internal/report/usage"
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/upstream"
 )
 
 // A port tells its current controller how the commands of each login have fared since the last report. Each command is in one report
@@ -24,9 +25,9 @@ type reporter struct {
 	unsent usage.Counts // no controller has confirmed these
 	since  time.Time    // when the time of unsent began; zero before the first report
 
-	link      *Conn       // nil until the next report opens one
-	to        *Controller // where link leads
-	unwatch   func() bool // ends the watch that closes link with the standing connection
+	link      *upstream.Conn       // nil until the next report opens one
+	to        *upstream.Controller // where link leads
+	unwatch   func() bool          // ends the watch that closes link with the standing connection
 	password  string
 	responses *bufio.Reader
 	isRefused bool // the last report has got an error, which is logged
@@ -88,7 +89,7 @@ func (pt *port) report(ctx context.Context, m *meter, now time.Time) {
 		})
 		if err == nil {
 			r.restart(now)
-		} else if IsRejection(err) {
+		} else if upstream.IsRejection(err) {
 			pt.meters.forgetPassword(m, as)
 		}
 	}
@@ -104,7 +105,7 @@ func (pt *port) owedBy(m *meter) int {
 }
 
 // send returns nil if the controller has confirmed the report. The link stays open, as a login costs the controller more than a report.
-func (r *reporter) send(ctx context.Context, pt *port, to *Controller, as Login, report *usage.Report) error {
+func (r *reporter) send(ctx context.Context, pt *port, to *upstream.Controller, as upstream.Login, report *usage.Report) error {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	if err := r.connect(ctx, to, as, pt.proxy.dialer.Password(as)); err != nil {
@@ -122,7 +123,7 @@ func (r *reporter) send(ctx context.Context, pt *port, to *Controller, as Login,
 	if !r.isRefused {
 		return nil
 	}
-	err = Unexpected(response)
+	err = upstream.Unexpected(response)
 	if !wasRefused {
 		pt.log.Warn("a controller refuses the reports of this proxy", zap.Stringer("controller", to), zap.Error(err))
 	}
@@ -131,7 +132,7 @@ func (r *reporter) send(ctx context.Context, pt *port, to *Controller, as Login,
 }
 
 // connect makes the link lead to a controller, with the present password of a login.
-func (r *reporter) connect(ctx context.Context, to *Controller, as Login, password string) error {
+func (r *reporter) connect(ctx context.Context, to *upstream.Controller, as upstream.Login, password string) error {
 	const longestResponse = 256
 	if r.link != nil && r.to == to && r.password == password && r.link.IsFit(time.Time{}) {
 		return nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune/internal/report/usage"
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/upstream"
 )
 
 func logIn(userAndPassword string) string {
@@ -39,7 +40,7 @@ func TestMeterKeepsFewPasswords(t *testing.T) {
 	all := meters{byUser: make(map[string]*meter)}
 	var m *meter
 	for i := range 4 * maxPasswords {
-		m = all.join(Login{User: "shop", Password: fmt.Sprint(i / 2)})
+		m = all.join(upstream.Login{User: "shop", Password: fmt.Sprint(i / 2)})
 	}
 	if len(m.passwords) != maxPasswords || m.passwords[0] != fmt.Sprint(maxPasswords) {
 		t.Errorf("the meter keeps %q", m.passwords)

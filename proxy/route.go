@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/protocol"
+	"github.com/attunekv/attune/proxy/upstream"
 )
 
 // settleTime is the least time between a connection's last use of one controller and its first use of another. At causal
@@ -17,13 +18,13 @@ type route struct {
 	// home is the link of the last command that was served, while it is open. It is kept during the attempts at other
 	// controllers, as the session may return to it if these serve nothing.
 	home   *link
-	last   *Controller // that of the last link; nil after a reload
-	usedAt time.Time   // when the last link was last used
-	served bool        // some controller has executed a command, so further links continue a session
+	last   *upstream.Controller // that of the last link; nil after a reload
+	usedAt time.Time            // when the last link was last used
+	served bool                 // some controller has executed a command, so further links continue a session
 }
 
 // stayAt reports whether the link leads to c, and can take a round. Otherwise the session leaves it.
-func (r *route) stayAt(c *Controller, writes bool) bool {
+func (r *route) stayAt(c *upstream.Controller, writes bool) bool {
 	leadsThere := r.link != nil && r.link.to == c
 	switch {
 	case leadsThere && r.link.isFit(writes):
@@ -36,7 +37,7 @@ func (r *route) stayAt(c *Controller, writes bool) bool {
 }
 
 // settling returns how much of settleTime is left before the session may use c.
-func (r *route) settling(c *Controller) time.Duration {
+func (r *route) settling(c *upstream.Controller) time.Duration {
 	allKeysOrdered := c.Status().Once == protocol.OnceAll
 	if r.last == c || allKeysOrdered {
 		return 0
@@ -45,7 +46,7 @@ func (r *route) settling(c *Controller) time.Duration {
 }
 
 // returnHome reports whether the home link leads to c, and can take a round. It is then the link.
-func (r *route) returnHome(c *Controller, writes bool) bool {
+func (r *route) returnHome(c *upstream.Controller, writes bool) bool {
 	if r.home == nil || r.home.to != c {
 		return false
 	}

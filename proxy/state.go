@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/debt"
 	"github.com/attunekv/attune/proxy/reload"
+	"github.com/attunekv/attune/proxy/upstream"
 )
 
 var _ reload.Proxy = (*Proxy)(nil)
@@ -128,7 +129,7 @@ func (s *session) resume(c *reload.Client, pausedAt time.Time) {
 	s.in.adopt(c.Input)
 	s.discard = discard{bytes: c.Discard, line: c.DiscardLine}
 	s.parser.SetState(protocol.ParserState(c.Parser))
-	s.login = Login{User: string(c.User), Password: string(c.Password), Binary: c.Parser.Binary}
+	s.login = upstream.Login{User: string(c.User), Password: string(c.Password), Binary: c.Parser.Binary}
 	s.hasCommands = c.Served && !c.MayLogIn
 	s.owesError = c.OwesError
 	s.arrival.unreadSince = restoreTime(c.UnreadFor, pausedAt)

@@ -10,12 +10,13 @@ import (
 	"github.com/attunekv/attune/internal/transport/pauses"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/proxy/retry"
+	"github.com/attunekv/attune/proxy/upstream"
 )
 
 // checkEvery is how often a session that waits for a controller considers giving it up.
 const checkEvery = pauses.CheckEvery
 
-var errTooManyConnections = Unexpected([]byte(tooManyConnections))
+var errTooManyConnections = upstream.Unexpected([]byte(tooManyConnections))
 
 // isRefusal reports whether a controller has answered a new link with errTooManyConnections.
 func isRefusal(input []byte) bool { return bytes.HasPrefix(input, []byte(tooManyConnections)) }

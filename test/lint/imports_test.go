@@ -39,6 +39,8 @@ var apart = []struct {
 }{
 	{[]string{"consistency/gossip"}, "consistency/ordered"},
 	{[]string{"consistency/ordered"}, "consistency/gossip"},
+	{[]string{"proxy/debt"}, "proxy/upstream"},
+	{[]string{"proxy/upstream"}, "proxy/debt"},
 	{[]string{"controller/server", "controller/session"}, "controller/sharding"},
 	{[]string{"controller/sharding"}, "controller/server"},
 	{[]string{"controller/sharding"}, "controller/session"},
