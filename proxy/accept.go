@@ -15,13 +15,8 @@ import (
 	"github.com/attunekv/attune/proxy/sockets"
 )
 
-const (
-	// acceptPause is the time between attempts to accept a connection, while there are no file descriptors.
-	acceptPause = 100 * time.Millisecond
-
-	// tooManyConnections is memcached's refusal of a connection.
-	tooManyConnections = "ERROR Too many open connections\r\n"
-)
+// acceptPause is the time between attempts to accept a connection, while there are no file descriptors.
+const acceptPause = 100 * time.Millisecond
 
 // sessions owns the goroutines that serve clients, and those that accept them.
 type sessions struct {
@@ -50,18 +45,6 @@ func (all *sessions) restore(former reload.State) {
 		s.resume(&c, former.PausedAt)
 		all.start(s)
 	}
-}
-
-// listenerAt returns the listener with an address, and its port; or nil.
-func (p *Proxy) listenerAt(addr string) (*port, net.Listener) {
-	for _, pt := range p.ports {
-		for _, l := range pt.listeners {
-			if l.Addr().String() == addr {
-				return pt, l
-			}
-		}
-	}
-	return nil, nil
 }
 
 // listen accepts the connections of a listener once its port has started, until it is closed.

@@ -132,14 +132,3 @@ func (s *session) greet() error {
 	}
 	return nil
 }
-
-// ask sends a request that changes no item, and returns its response, which must have one part.
-func (l *link) ask(request []byte, relay protocol.Relay) (response []byte, err error) {
-	if _, err := l.conn.Write(request); err != nil {
-		return nil, err
-	}
-	l.wait.isGreeting = true
-	p, err := l.next(relay)
-	l.wait.isGreeting = false
-	return p.bytes, err
-}

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"time"
 
 	"github.com/attunekv/attune/internal/transport/mux"
@@ -15,6 +16,16 @@ const (
 	// directWrite is the size of a round, in bytes, that an empty socket or stream takes without blocking.
 	directWrite = mux.SmallWrite
 )
+
+type attempt = retry.Attempt[*upstream.Controller]
+
+// wait says how long a link waits for responses.
+type wait struct {
+	ctx        context.Context // that of the session
+	attempt    attempt
+	isGreeting bool // no write has been sent yet
+	mayBeSlow  bool // a slow response says nothing about the controller
+}
 
 // link is a session's way to a controller, with the responses that it has read there.
 type link struct {

@@ -13,9 +13,6 @@ import (
 
 // The proxy has no users. It tries a client's login at a controller, and repeats it on each further link of the session.
 
-// isAnonymous reports whether the links of the session are opened without a login.
-func (s *session) isAnonymous() bool { return s.login.User == "" && s.port.proxy.o.Access.User == "" }
-
 // expectLogins prepares the parser for the logins that the controllers take. It is called when the first input has arrived.
 func (s *session) expectLogins() {
 	switch s.port.controllers.ClientLogins() {
@@ -25,17 +22,6 @@ func (s *session) expectLogins() {
 		s.parser.OfferLogin()
 	}
 	s.login.Binary = protocol.IsBinary(s.in.bytes())
-}
-
-// lacksLogin reports whether the controllers have begun to require a login after the session began without one. They end
-// such a connection, and so does the proxy.
-func (s *session) lacksLogin() bool {
-	return s.isAnonymous() && !s.parser.Locked() && s.port.controllers.ClientLogins() == protocol.RequiredLogins
-}
-
-// rejectsClient reports whether err says that the client's own login is not valid.
-func (s *session) rejectsClient(err error) bool {
-	return upstream.IsRejection(err) && s.login.User != ""
 }
 
 // logIn answers the parsed login.
@@ -102,4 +88,15 @@ func (s *session) atCurrent(try func(*attempt) error) error {
 		}
 	}
 	return err
+}
+
+// joinMeter makes the session count for its present login.
+func (s *session) joinMeter() {
+	s.leaveMeter()
+	s.tally.meter = s.port.meters.join(s.login)
+}
+
+func (s *session) leaveMeter() {
+	s.tally.flush()
+	s.port.meters.leave(s.tally.meter)
 }

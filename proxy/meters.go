@@ -173,14 +173,3 @@ func (t *tally) flush() {
 	add(&m.cached, t.cached)
 	*t = tally{meter: m}
 }
-
-// joinMeter makes the session count for its present login.
-func (s *session) joinMeter() {
-	s.leaveMeter()
-	s.tally.meter = s.port.meters.join(s.login)
-}
-
-func (s *session) leaveMeter() {
-	s.tally.flush()
-	s.port.meters.leave(s.tally.meter)
-}

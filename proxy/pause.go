@@ -1,13 +1,8 @@
 package proxy
 
 import (
-	"fmt"
 	"sync"
 	"time"
-
-	"go.uber.org/zap"
-
-	"github.com/attunekv/attune/proxy/reload"
 )
 
 // pauseLimit is how long clients are held for others that are within a command. Some give a server up after a second.
@@ -89,21 +84,4 @@ func (all *readers) resumeLocked() {
 	}
 	close(all.resumed)
 	all.resumed = nil
-}
-
-// Pause implements [reload.Proxy]. A tunnel is not held, and is not in the state. Only one Pause may run at a time.
-func (p *Proxy) Pause(insist bool, handOver func(reload.State) error) error {
-	p.awaitStart()
-	return p.readers.pause(func(held []*session, busy int) error {
-		if busy > 0 && !insist {
-			return fmt.Errorf("%w: %d", reload.ErrBusy, busy)
-		}
-		if lost := int(p.counts.open.Load()) - len(held); lost > 0 {
-			p.o.Log.Warn("the reload ends connections that are within a command", zap.Int("connections", lost))
-		}
-		// A session that is not held must not use a slot of the state, or two rounds would have the same number.
-		free := p.slots.takeAll()
-		defer p.slots.give(free...)
-		return handOver(p.save(held, free))
-	})
 }

@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"os"
 	"time"
@@ -16,18 +15,13 @@ import (
 // checkEvery is how often a session that waits for a controller considers giving it up.
 const checkEvery = pauses.CheckEvery
 
+// tooManyConnections is memcached's refusal of a connection.
+const tooManyConnections = "ERROR Too many open connections\r\n"
+
 var errTooManyConnections = upstream.Unexpected([]byte(tooManyConnections))
 
 // isRefusal reports whether a controller has answered a new link with errTooManyConnections.
 func isRefusal(input []byte) bool { return bytes.HasPrefix(input, []byte(tooManyConnections)) }
-
-// wait says how long a link waits for responses.
-type wait struct {
-	ctx        context.Context // that of the session
-	attempt    attempt
-	isGreeting bool // no write has been sent yet
-	mayBeSlow  bool // a slow response says nothing about the controller
-}
 
 // part is a packet of a response, or a line with its data block.
 type part struct {
@@ -116,4 +110,28 @@ func (l *link) leavesStuckLink() error {
 		return retry.ErrStuck
 	}
 	return nil
+}
+
+// readRest reads the bytes of a part that was too large to buffer.
+func (l *link) readRest(p part, use func(piece []byte)) error {
+	for p.unread > 0 {
+		if err := l.in.fill(l); err != nil {
+			return err
+		}
+		piece := l.in.take(min(p.unread, len(l.in.bytes())))
+		p.unread -= len(piece)
+		use(piece)
+	}
+	return nil
+}
+
+// ask sends a request that changes no item, and returns its response, which must have one part.
+func (l *link) ask(request []byte, relay protocol.Relay) (response []byte, err error) {
+	if _, err := l.conn.Write(request); err != nil {
+		return nil, err
+	}
+	l.wait.isGreeting = true
+	p, err := l.next(relay)
+	l.wait.isGreeting = false
+	return p.bytes, err
 }
