@@ -180,7 +180,7 @@ func (l *ledger) noteLogin(as Login) *Pass {
 	if a.payer == nil {
 		a.opening = l.askLocked()
 	}
-	a.payer = &as
+	a.payer = new(as)
 	return a.opening
 }
 
@@ -192,7 +192,7 @@ func (l *ledger) add(as Login, d queued) *Pass {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a := l.accountLocked(as.User)
-	a.payer = &as
+	a.payer = new(as)
 	if l.unwritten+d.size() > maxUnwritten {
 		a.changes.hasDropped = true
 		return nil

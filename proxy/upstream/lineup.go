@@ -75,7 +75,7 @@ func (ch *Chooser) listed() (all []endpoint) {
 	return slices.Compact(all)
 }
 
-// lookUpAll updates pt.names. A name keeps its addresses while it cannot be resolved.
+// lookUpAll updates ch.names. A name keeps its addresses while it cannot be resolved.
 func (ch *Chooser) lookUpAll(ctx context.Context) {
 	names := ch.names
 	var lookups sync.WaitGroup

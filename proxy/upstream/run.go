@@ -16,6 +16,7 @@ func NewChooser(d *Dialer, o ChooserOptions) *Chooser {
 	ch.rosterIsStale, ch.mustRelist, ch.mustStore = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	ch.roster.Store(new(roster))
 	ch.restore(o.Former)
+	ch.o.Former = nil // it may have many debts
 	ch.logins.Store(protocol.OptionalLogins)
 	ch.keys.Store(protocol.AnyKeys)
 	return ch
