@@ -29,17 +29,16 @@ func (p *Proxy) Controllers() reload.State {
 // save returns the state of a proxy whose sessions are held.
 func (p *Proxy) save(sessions []*session, free []attune.WriteID) reload.State {
 	state := p.Controllers()
-	var handovers []func() debt.Due
-	for _, pt := range p.ports {
-		handovers = append(handovers, pt.debts.HandOver())
+	awaits, unstored := make([]func(), len(p.ports)), make([]func() debt.Due, len(p.ports))
+	for i, pt := range p.ports {
+		awaits[i], unstored[i] = pt.debts.HandOver()
 	}
-	var unstored []debt.Due
-	for _, await := range handovers {
-		unstored = append(unstored, await())
+	for _, await := range awaits { // all of them first, as a session that is not held may leave a debt meanwhile
+		await()
 	}
 	state.PausedAt = time.Now()
 	for i, due := range unstored {
-		state.Ports[i].Debtors = saveDebts(due, state.PausedAt)
+		state.Ports[i].Debtors = saveDebts(due(), state.PausedAt)
 	}
 	for _, s := range sessions {
 		state.Clients = append(state.Clients, s.save(state.PausedAt))

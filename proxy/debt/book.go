@@ -84,15 +84,16 @@ func (b *Book) ViewOf(user string) View {
 	return View{all: b.debts, user: cmp.Or(user, b.o.OwnUser), own: b.o.OwnUser}
 }
 
-// HandOver begins to bring the files into a state in which the process may end. Its result waits for that, until 2 s after this call
-// at most, and returns the debts in memory if the files may lack some of them.
-func (b *Book) HandOver() (await func() Due) {
+// HandOver begins to bring the files into a state in which the process may end. await waits for that, until 2 s after this call
+// at most. unstored then returns the debts in memory if the files may lack some of them.
+func (b *Book) HandOver() (await func(), unstored func() Due) {
 	last := b.ledger.settle()
-	return func() Due {
-		last.await(readWait)
+	await = func() { last.await(readWait) }
+	unstored = func() Due {
 		if last.hasStoredAll() {
 			return nil
 		}
 		return b.debts.some(math.MaxInt)
 	}
+	return await, unstored
 }
