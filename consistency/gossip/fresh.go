@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/roster"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/internal/report/failure"
 )
@@ -61,10 +64,15 @@ func (f *Freshness) Latest(c *attune.Call) bool {
 	return f.await(freshRead{c, func(t turnout) int { return t.members + t.unseen }})
 }
 
-// MayLack reports whether the version v may exist although [Freshness.Latest] has not brought it here. That barrier does not ask
-// a member that has stopped, which may have started again out of reach.
-func (f *Freshness) MayLack(v attune.Version) bool {
-	return len(f.e.Roster().Stopped) > 0 && !f.e.core.HasReached(v)
+// MayLack reports whether a write with the given cas token may exist although [Freshness.Latest] has not brought it here. That barrier
+// does not ask a member that has stopped, which may have started again out of reach. present is the token of the item here, or 0.
+func (f *Freshness) MayLack(token, present uint64) bool {
+	stopped := f.e.Roster().Stopped
+	if len(stopped) == 0 || hlc.Rounded(present) == token {
+		return false
+	}
+	first := slices.MinFunc(stopped, func(a, b roster.Stop) int { return cmp.Compare(a.Since, b.Since) })
+	return f.e.core.LacksSince(attune.Version(token), first.Since)
 }
 
 // Recent waits for the changes of the members that respond. Together with this one, they must form a quorum.

@@ -81,6 +81,7 @@ func TestSimStoppedMemberKeepsItsWrites(t *testing.T) { whileStopped(t, shape{},
 
 // The barrier of a stronger read does not ask n3, so only the version that the read names shows that n1 lacks a write.
 func TestSimReadAfterAWriteOfAStoppedMember(t *testing.T) {
+	const tokenOfMemcached = 4711 // no replica has reached it, but it is older than the stop
 	everyLevel(t, gossipLevels, shape{controllers: 3, durable: true}, func(w *world) {
 		set := func(key string) uint64 {
 			return w.do(w.n(3), history.Op{Kind: history.Set, Key: key, Value: "v"}).Version
@@ -100,6 +101,7 @@ func TestSimReadAfterAWriteOfAStoppedMember(t *testing.T) {
 		w.await("all are ready", w.allReady)
 		changed, added := set("changed"), set("added")
 		readAfter("deleted", deleted, "MISS")
+		readAfter("absent", tokenOfMemcached, "MISS")
 		readAfter("changed", changed, "too few replicas respond")
 		readAfter("added", added, "too few replicas respond")
 		w.heal()

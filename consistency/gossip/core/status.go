@@ -74,12 +74,14 @@ func (k *Core) Status() Status {
 	return st
 }
 
-// HasReached reports whether this member has the version v, or a later one from the same clock.
-func (k *Core) HasReached(v attune.Version) bool {
+// LacksSince reports whether another clock may have issued v after a time of this member's monotonic clock, and this member has
+// received neither v nor a later version of that clock.
+func (k *Core) LacksSince(v attune.Version, since time.Duration) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	node := uint64(v) % hlc.Nodes
-	return node == k.clock.Node || v <= k.state.NodeUse()[node]
+	isReached := node == k.clock.Node || v <= k.state.NodeUse()[node]
+	return !isReached && v.Millis() >= k.clock.At(since-k.state.MaxSkew)
 }
 
 // Origin is the id of the member that issued a version; 0 if its node bits match no member, or several.
