@@ -37,7 +37,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 AT_ONCE ?= 3
 BINARY ?= bin/attune
 OPERATOR_BINARY ?= bin/attune-operator
-NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.2
+NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.1
 VERIFY ?= --faults all --time 30s
 
 TAG := $(shell scripts/tags.sh)
