@@ -14,14 +14,7 @@ import (
 // admit serves a connection, unless there are too many. If secure is not nil, the connection uses TLS.
 func (srv *Server) admit(c net.Conn, secure *tls.Config, port config.Port, pauses uint64, maxConns int) {
 	host := connHost(c.RemoteAddr())
-	srv.mu.Lock()
-	srv.hosts[host]++
-	most := srv.env.InUse().MaxConnsPerAddress
-	tooMany := most > 0 && host != "" && srv.hosts[host] > most
-	srv.mu.Unlock()
-	if srv.counts.open.Add(1) > int64(maxConns) || tooMany {
-		srv.counts.open.Add(-1)
-		srv.releaseHost(host)
+	if !srv.counts.open.take(host, maxConns, srv.env.InUse().MaxConnsPerAddress) {
 		srv.counts.rejected.Add(1)
 		c.SetWriteDeadline(time.Now().Add(time.Second))
 		c.Write([]byte("ERROR Too many open connections\r\n"))
@@ -45,14 +38,13 @@ func (srv *Server) admit(c net.Conn, secure *tls.Config, port config.Port, pause
 		srv.mu.Lock()
 		delete(srv.conns, id)
 		srv.mu.Unlock()
-		srv.releaseHost(host)
 		if isStream {
 			srv.counts.streams.Add(-1)
 		}
-		srv.counts.open.Add(-1)
+		srv.counts.open.free(host)
 	}
 	if isStream {
-		stream.uncount = onClose
+		stream.host, stream.uncount = host, onClose
 		onClose = stream.onClose
 	}
 	srv.mu.Lock()
@@ -75,16 +67,6 @@ func (srv *Server) admit(c net.Conn, secure *tls.Config, port config.Port, pause
 		c.Close()
 		onClose()
 	})
-}
-
-// releaseHost decrements the connection count of an address.
-func (srv *Server) releaseHost(host string) {
-	srv.mu.Lock()
-	defer srv.mu.Unlock()
-	srv.hosts[host]--
-	if srv.hosts[host] == 0 {
-		delete(srv.hosts, host)
-	}
 }
 
 // connHost returns the address of a client without its port; empty for a unix socket, whose clients

@@ -19,7 +19,7 @@ func (srv *Server) Drain(ctx context.Context, finish func(began time.Time)) erro
 	srv.drainUntil.Store(time.Now().Add(srv.env.InUse().DrainTimeout).UnixNano())
 	srv.linger(ctx)
 	srv.env.Draining.Store(true)
-	srv.env.Log.Info("draining", zap.Int64("connections", srv.counts.open.Load()), zap.Stringer("timeout", srv.env.InUse().DrainTimeout))
+	srv.env.Log.Info("draining", zap.Int64("connections", srv.counts.open.count()), zap.Stringer("timeout", srv.env.InUse().DrainTimeout))
 	stop := context.AfterFunc(ctx, func() { srv.drainUntil.Store(time.Now().UnixNano()) })
 	defer stop()
 	srv.stopAccepting()
@@ -57,11 +57,11 @@ func (srv *Server) linger(ctx context.Context) {
 	}
 	srv.lingering.Store(true)
 	srv.stopAccepting()
-	srv.env.Log.Info("serving open connections until they are idle", zap.Int64("connections", srv.counts.open.Load()))
+	srv.env.Log.Info("serving open connections until they are idle", zap.Int64("connections", srv.counts.open.count()))
 	ctx, cancel := context.WithDeadline(ctx, srv.drainDeadline().Add(-time.Second)) // the last second is for the drain
 	defer cancel()
 	var read uint64
-	for active := time.Now(); srv.counts.open.Load() > 0 && time.Since(active) < idle && sleep.For(ctx, lastRead); {
+	for active := time.Now(); srv.counts.open.count() > 0 && time.Since(active) < idle && sleep.For(ctx, lastRead); {
 		if now := srv.sessions.Totals()[session.BytesRead]; now != read {
 			read, active = now, time.Now()
 		}

@@ -20,7 +20,7 @@ var (
 func (srv *Server) Collect(s *telemetry.Scrape) {
 	srv.sessions.Collect(s)
 	srv.logins.Collect(s)
-	s.Gauge(connsDesc, float64(srv.counts.open.Load()))
+	s.Gauge(connsDesc, float64(srv.counts.open.count()))
 	s.Gauge(connsMaxDesc, float64(srv.env.InUse().MaxConns))
 	s.Count(connsAllDesc, float64(srv.counts.accepted.Load()))
 	s.Count(connsNoDesc, float64(srv.counts.rejected.Load()))

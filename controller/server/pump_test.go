@@ -34,7 +34,7 @@ func TestClosedPumpSendsItsRestToASlowClient(t *testing.T) {
 			expect(t, client, "set k 0 0 20000\r\n"+value+"\r\n", "STORED\r\n")
 			expect(t, client, "get k\r\nquit\r\n", "")
 			time.Sleep(time.Minute)
-			if counts := srv.counts.open.Load() == 1; counts != (c.want != "") {
+			if counts := srv.counts.open.count() == 1; counts != (c.want != "") {
 				t.Errorf("with an idle timeout of %v, the connection counts: %t", c.idleTimeout, counts)
 			}
 			client.SetDeadline(time.Time{})

@@ -27,7 +27,7 @@ type Stats struct {
 // Stats returns the statistics of the server.
 func (srv *Server) Stats() Stats {
 	st := Stats{
-		Open: srv.counts.open.Load(), Accepted: srv.counts.accepted.Load(), Rejected: srv.counts.rejected.Load(), IdleClosed: srv.counts.idle.Load(),
+		Open: srv.counts.open.count(), Accepted: srv.counts.accepted.Load(), Rejected: srv.counts.rejected.Load(), IdleClosed: srv.counts.idle.Load(),
 		FullHandshakes: srv.handshakes.full.Load(), FailedHandshakes: srv.handshakes.failed.Load(),
 		Counters: srv.sessions.Totals(),
 	}
@@ -49,7 +49,7 @@ func (st Stats) Since(earlier Stats) Stats {
 // Counts returns the statistics that the web page shows.
 func (srv *Server) Counts() telemetry.Counts {
 	c := srv.sessions.Counts()
-	c.Connections = srv.counts.open.Load()
+	c.Connections = srv.counts.open.count()
 	return c
 }
 

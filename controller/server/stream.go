@@ -4,7 +4,6 @@ import (
 	"context"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/attunekv/attune/controller/config"
@@ -12,18 +11,12 @@ import (
 	"github.com/attunekv/attune/internal/transport/mux"
 )
 
-// maxReporters is how many streams of a trunk may carry reports without counting as connections. A port of a proxy reports for its
-// own login and for up to 64 users.
-const maxReporters = 65
-
 // trunk passes the streams of a proxy to the loops.
 type trunk struct {
 	srv    *Server
 	home   *loop // the loop on which its streams begin
 	port   config.Port
 	secure bool // it has TLS
-
-	reporters atomic.Int32 // its streams that carry reports, and do not count as connections
 
 	admitting sync.Mutex // guards limit
 	limit     connLimit
@@ -34,8 +27,9 @@ type streamConn struct {
 	*mux.Stream
 	trunk *trunk
 
+	host       string // see connHost
 	uncount    func() // frees its place among the connections
-	isReporter bool   // it has called uncount, and counts in trunk.reporters
+	isReporter bool   // it has called uncount, and counts among the reporters
 }
 
 var _ session.Stream = (*streamConn)(nil)
@@ -48,21 +42,18 @@ func (c *streamConn) TakeOver(serve func(net.Conn)) {
 
 // CountAsReporter implements [session.Stream].
 func (c *streamConn) CountAsReporter() {
-	if c.isReporter {
-		return
+	srv := c.trunk.srv
+	limits := srv.env.InUse()
+	if !c.isReporter && srv.counts.reporters.take(c.host, limits.MaxConns, limits.MaxConnsPerAddress) {
+		c.isReporter = true
+		c.uncount()
 	}
-	if c.trunk.reporters.Add(1) > maxReporters {
-		c.trunk.reporters.Add(-1)
-		return
-	}
-	c.isReporter = true
-	c.uncount()
 }
 
 // onClose frees the place that the stream has.
 func (c *streamConn) onClose() {
 	if c.isReporter {
-		c.trunk.reporters.Add(-1)
+		c.trunk.srv.counts.reporters.free(c.host)
 	} else {
 		c.uncount()
 	}

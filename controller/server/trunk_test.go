@@ -81,9 +81,15 @@ func TestStreamsHaveTheirOwnLoginsAndCountAsConnections(t *testing.T) {
 
 const anyReport, reportTaken = "report {}\r\n", protocol.ReportTaken + "\r\n"
 
-func TestOnlySoManyStreamsOfATrunkReportWithoutCounting(t *testing.T) {
+func TestOnlySoManyStreamsReportWithoutCounting(t *testing.T) {
+	t.Run("max-conns", func(t *testing.T) { testLimitOfReporters(t, 2, 0) })
+	t.Run("max-conns-per-address", func(t *testing.T) { testLimitOfReporters(t, 100, 2) })
+}
+
+// testLimitOfReporters takes limits that admit two connections. The first stream of the trunk is one of them.
+func testLimitOfReporters(t *testing.T, maxConns, perAddress int) {
 	cfg := testConfig()
-	cfg.MaxConns, cfg.MaxConnsPerAddress = 2, 2 // the first stream of the trunk takes one
+	cfg.MaxConns, cfg.MaxConnsPerAddress = maxConns, perAddress
 	srv := start(t, cfg)
 	open := dialTrunk(t, srv)
 	counted := func(want int64) {
@@ -98,11 +104,10 @@ func TestOnlySoManyStreamsOfATrunkReportWithoutCounting(t *testing.T) {
 	}
 	counted(1)
 	first := report()
-	for range maxReporters - 1 {
-		report()
-	}
+	second := report()
 	counted(1)
 	expect(t, first, "delete k\r\n", "CLIENT_ERROR")
+	expect(t, second, "lru_crawler metadump all\r\n", "CLIENT_ERROR")
 
 	beyond := report()
 	expect(t, open(), "mn\r\n", "ERROR Too many open connections\r\n")
@@ -156,7 +161,7 @@ func TestTrunksWithoutStreamsAreLimited(t *testing.T) {
 		_, _ = first.Trunk().Open() // it keeps this side open, and the server never learns of it
 		expect(t, first, "mn\r\n", "MN\r\n")
 		first.Close()
-		attunetest.Eventually(t, "the stream has ended", func() bool { return srv.counts.open.Load() == 0 })
+		attunetest.Eventually(t, "the stream has ended", func() bool { return srv.counts.open.count() == 0 })
 	}
 	if took := time.Since(began); accepted > cfg.MaxConns*(1+int(took.Seconds())) {
 		t.Errorf("%d trunks were accepted in %v", accepted, took)

@@ -23,7 +23,7 @@ type Stream interface {
 	Expect(bytes int)
 	// TakeOver runs serve with the stream. Its reads fail soon after the controller has begun to stop.
 	TakeOver(serve func(net.Conn))
-	// CountAsReporter frees the stream's place among the connections, unless its trunk has too many such streams.
+	// CountAsReporter frees the stream's place among the connections, unless there are too many such streams.
 	CountAsReporter()
 }
 

@@ -92,8 +92,8 @@ func (c Inspection) OutlastInput() { c.s.outlastsInput = !c.s.client.secure && !
 // IsStream reports whether the client is a proxy, on a stream of its trunk.
 func (c Inspection) IsStream() bool { return c.s.client.stream != nil }
 
-// ReserveForReports is called when a proxy has sent a report on the connection, which must be a stream. Up to a limit for each
-// trunk, such a stream no longer counts as a connection. So its later batches are denied all keys.
+// ReserveForReports is called when a proxy has sent a report on the connection, which must be a stream. Up to a limit,
+// such a stream no longer counts as a connection. So its later batches are denied all other commands.
 func (c Inspection) ReserveForReports() {
 	c.s.client.reports = true
 	c.s.client.stream.CountAsReporter()

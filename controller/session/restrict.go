@@ -10,7 +10,7 @@ func (c *client) restrict(batch []protocol.Request) {
 	for i := range batch {
 		r := &batch[i]
 		switch isOp := r.Kind == protocol.Op; {
-		case isOp && c.reports:
+		case c.reports && r.Kind != protocol.Report:
 			c.deny(r)
 		case isOp && isFlushAll(&r.Op):
 			c.restrictFlushAll(r)
