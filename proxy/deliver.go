@@ -42,8 +42,9 @@ func (s *session) errorFor(c *command) []byte {
 
 // explain returns a fault as the client gets it: with the cause, if the port knows why it reaches no controller.
 func (s *session) explain(f retry.Fault) retry.Fault {
-	if f == retry.Alone && s.port.controllers.IsLoginRefused() {
-		return loginRefused
+	needsController := f == retry.Alone || f == oldValue
+	if needsController && s.port.controllers.IsLoginRefused() {
+		return retry.ParseFault(f.Text + ": the controllers refuse the proxy's login") // the same entry of the catalogue
 	}
 	return f
 }

@@ -277,6 +277,7 @@ func TestErrorSaysThatTheLoginOfTheProxyIsRefused(t *testing.T) {
 			}
 			s.connect().ask("get j\r\n", serverError(refused))
 			s.connect().ask("delete k\r\n", removalOwed(refused))
+			s.connect().ask("get k\r\n", serverError(fmt.Errorf("%w: the controllers refuse the proxy's login", failure.OldValue)))
 			s.connect().ask("watch\r\n", serverError(refused))
 
 			s.changeBoth(func(f *fake) { f.revoked = "" })
