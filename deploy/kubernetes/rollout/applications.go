@@ -32,14 +32,15 @@ type login struct {
 func (c Cluster) ApplicationSecret(application string) string { return c.Name + "-app-" + application }
 
 // IssueLogins writes a new login into the Secret of each application that has none yet. The chart must have created the Secrets,
-// and all pods of s must be ready. It never replaces a login, as running pods use it.
+// and all pods of s must be ready. It never replaces a login, as running pods use it. It tries all applications, and returns the first error.
 func (c Cluster) IssueLogins(ctx context.Context, s *State, applications []string) error {
+	var first error
 	for _, name := range applications {
-		if err := c.fillSecret(ctx, s, name); err != nil {
-			return fmt.Errorf("the Secret %s has no login yet: %w", c.ApplicationSecret(name), err)
+		if err := c.fillSecret(ctx, s, name); err != nil && first == nil {
+			first = fmt.Errorf("the Secret %s has no login yet: %w", c.ApplicationSecret(name), err)
 		}
 	}
-	return nil
+	return first
 }
 
 func (c Cluster) fillSecret(ctx context.Context, s *State, application string) error {
