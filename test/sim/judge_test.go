@@ -10,7 +10,9 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/lab/history"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/index"
@@ -34,6 +36,7 @@ type judge struct {
 	misses     map[string][]time.Time // by key: when its value was out of reach
 	causes     map[replica.Cause][]time.Time
 	migrations []migration
+	metadata   map[*process]*replica.Replica
 }
 
 // objection is a decision that the state of the world does not justify.
@@ -72,21 +75,23 @@ type eviction struct {
 
 func newJudge(p plan) *judge {
 	return &judge{
-		plan:   p,
-		ledger: ledger{shards: make(map[int]*shardLedger), byName: make(map[string]*itemLedger)},
-		misses: make(map[string][]time.Time),
-		causes: make(map[replica.Cause][]time.Time),
+		plan:     p,
+		ledger:   ledger{shards: make(map[int]*shardLedger), byName: make(map[string]*itemLedger)},
+		misses:   make(map[string][]time.Time),
+		causes:   make(map[replica.Cause][]time.Time),
+		metadata: make(map[*process]*replica.Replica),
 	}
 }
 
 // hook returns [config.Hooks.Observe] for the process that has just started on a machine.
 func (j *judge) hook(m *machine) func(int, consistency.Level, *replica.Replica) func() {
 	p, servers := m.process, m.servers
-	return func(shard int, level consistency.Level, r *replica.Replica) func() {
-		if shard == config.MetadataGroup {
-			return func() {}
+	return func(number int, level consistency.Level, r *replica.Replica) func() {
+		if number == config.MetadataGroup {
+			j.noteMetadata(p, r)
+			return func() { j.noteMetadata(p, nil) }
 		}
-		h := &holder{machine: m, process: p, servers: servers, number: shard, level: level, replica: r}
+		h := &holder{machine: m, process: p, servers: servers, number: number, level: level, replica: r}
 		j.open(h)
 		r.Observe(witness{j, h})
 		r.Queue().ObserveDrops(witness{j, h}.noteDrop)
@@ -294,23 +299,56 @@ const offeredWithin = 300 * time.Millisecond
 func (j *judge) nearlyFull(h *holder) bool {
 	held, most := make(map[*process]int), 1
 	replicas := append(j.running(func(*holder) bool { return true }), j.closedWithin(offeredWithin)...)
-	if j.journal.last(piecesMessage).After(j.journal.last(migratedMessage)) { // the shares are not equal then, so the controller must be full
-		var together int64
-		for _, other := range replicas {
-			if other.process == h.process {
-				together += other.bytes()
-			}
-		}
-		if together > int64(j.plan.capacity)*3/4 {
-			return true
-		}
-	}
 	merged := j.mergedInto(h, replicas)
 	for _, other := range replicas {
 		held[other.process] += max(merged[other.mapNumber()], 1)
 		most = max(most, held[other.process])
 	}
-	return h.bytes() > int64(j.plan.capacity/most)/2 || h.serversEvict()
+	return h.bytes() > int64(j.plan.capacity/most)/2 || h.serversEvict() || j.fullOfPieces(h, replicas)
+}
+
+// fullOfPieces reports whether the keyspace of a replica moves in pieces, and takes most of the capacity at its controller. The shares of
+// its shards are not equal then.
+func (j *judge) fullOfPieces(h *holder, replicas []*holder) bool {
+	m := j.mapAt(h.process)
+	if m == nil || m.Pieces == nil {
+		return false
+	}
+	from, to := m.Changing()
+	changing := slices.Concat(from.Numbers(), to.Numbers())
+	var together int64
+	for _, other := range replicas {
+		if other.process == h.process && slices.Contains(changing, other.mapNumber()) {
+			together += other.bytes()
+		}
+	}
+	return slices.Contains(changing, h.mapNumber()) && together > int64(j.plan.capacity)*3/4
+}
+
+// mapKey is the key of the map of shards in the metadata group.
+const mapKey = shard.Reserved + "shards"
+
+// mapAt returns the map of shards that a controller has, or nil.
+func (j *judge) mapAt(p *process) *placement.Map {
+	j.mu.Lock()
+	r := j.metadata[p]
+	j.mu.Unlock()
+	if r == nil {
+		return nil
+	}
+	it, err := r.Get(context.Background(), attune.Key{Text: []byte(mapKey), Hash: r.Hash([]byte(mapKey))}, nil, false)
+	if err != nil {
+		return nil
+	}
+	m, _ := placement.Decode(it.Value, "") // there is no item before the first map
+	return m
+}
+
+// noteMetadata sets the replica of the metadata group at a controller. It is nil once that is closed.
+func (j *judge) noteMetadata(p *process, r *replica.Replica) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.metadata[p] = r
 }
 
 // requireLeastAge objects if less than half of the replica was written since the last use of an item, unless that is among

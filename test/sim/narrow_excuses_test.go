@@ -74,6 +74,34 @@ func TestSimExcuseOfAnEvictionOrAMiss(t *testing.T) {
 	})
 }
 
+// The shards 1 and 2 have the keyspace "", and 3 has other:. The first gets the shards 4 to 6.
+func TestSimExcuseOfAnEvictionDuringPieces(t *testing.T) {
+	const capacity = 16 << 20
+	for name, c := range map[string]struct {
+		filled string
+		full   []int // the shards that may evict
+	}{
+		"the full keyspace changes": {"", []int{1, 2, 4, 5, 6}},
+		"another one changes":       {"other:", []int{3}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cluster := shape{level: linearizable, controllers: 2, shards: 2, keyspaces: "other: memory=50%"}
+			p := plan{shape: cluster, memoryLimit: 64 << 20, capacity: capacity, inPieces: true}
+			p.simulate(t, func(w *world) {
+				w.pourAll(w.n(1), keys(c.filled+"k", capacity*7/8/len(largeFiller)))
+				reached := w.atPiece(2, migrationCopied)
+				w.beginDividing(3)
+				w.awaitStep(reached)
+				for _, h := range w.judge.replicasAt(w.n(1)) {
+					if mayEvict := w.judge.nearlyFull(h); mayEvict != slices.Contains(c.full, h.number) {
+						w.t.Errorf("an eviction in shard %d, with %d bytes, is excused: %v", h.number, h.bytes(), mayEvict)
+					}
+				}
+			})
+		})
+	}
+}
+
 func TestSimExcuseOfASetWithoutRoom(t *testing.T) {
 	judgedTrio(t, func(s *story, n1 witness) {
 		s.judge.mu.Lock()
