@@ -20,6 +20,7 @@ import (
 // The last changes of the map may be lost then. At causal and eventual that does no harm, as no running controller has
 // seen them. At the ordered levels a replica that they had replaced would serve old values. Such a replica has no quorum. So
 // without data directories, the replicas without a quorum are first given up. With data directories an operator must decide.
+// One must also if the cutover of a migration may be lost, and its source still has items.
 
 // healTimeout bounds an attempt.
 const healTimeout = 45 * time.Second
@@ -67,26 +68,37 @@ func (pl *planner) continueIfLongest(restarted []string) {
 	}
 }
 
-// mayServeOldValues reports whether an ordered shard could serve outdated items if the cluster continued with m, which may
+// mayServeOldValues reports whether a shard could serve outdated items if the cluster continued with m, which may
 // lack the last changes.
 func (pl *planner) mayServeOldValues(m *placement.Map) bool {
-	if m.Migration != nil { // the keys may have changed over to the new shards
-		return true
-	}
 	live := peers.LiveMembers(pl.c)
 	reports := pl.reports(pl.ctx, live)
 	if len(reports) < len(live) {
 		return true
 	}
 	for _, number := range m.Spaces.Numbers() {
-		stalls := func(s placement.Assignment) bool {
-			return reports[s.ID].Of(number, s.Incarnation).State == placement.Stalled
+		has := func(state placement.State) bool {
+			return slices.ContainsFunc(m.Shards[number-1].Members(), func(s placement.Assignment) bool {
+				return reports[s.ID].Of(number, s.Incarnation).State == state
+			})
 		}
-		if !m.Space(number).Gossips() && slices.ContainsFunc(m.Shards[number-1].Members(), stalls) {
+		mayBeReplaced := !m.Space(number).Gossips() && has(placement.Stalled)
+		hasItems := has(placement.Serving) || has(placement.Stalled)
+		if mayBeReplaced || (hasItems && mayHaveCutOver(m, number)) {
 			return true
 		}
 	}
 	return false
+}
+
+// mayHaveCutOver reports whether a change that m lacks may have moved keys out of a shard. A cutover needs every controller to have
+// completed the last step, so none can have happened while this controller's map names an earlier one.
+func mayHaveCutOver(m *placement.Map, number int) bool {
+	if m.Migration == nil || m.Migration.Step < migrateSyncTarget {
+		return false
+	}
+	from, _ := m.Changing()
+	return m.Space(number) == from
 }
 
 // mustGiveUp reports whether restarts have ended the group of a local replica. The planner begins its shard anew once no
