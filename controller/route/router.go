@@ -96,7 +96,7 @@ func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []att
 			newest[number].add(&ops[i], readrule.Rule{})
 		}
 	}
-	rt.send(batch.Batch, nil)
+	rt.send(batch.Batch, batch.subs, nil)
 	if err := batch.admit(ctx, time.Now().Add(timeout)); err != nil {
 		return 0, err
 	}

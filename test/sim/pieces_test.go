@@ -7,10 +7,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
@@ -227,6 +229,56 @@ func TestSimFlushesDuringPieces(t *testing.T) {
 		if failed := w.journal.count(failedPieceMessage); failed > 0 {
 			w.t.Errorf("%d pieces have failed", failed)
 		}
+	})
+}
+
+// lateFlushes is an engine that flushes reach after a delay.
+type lateFlushes struct{ consistency.Engine }
+
+func (e lateFlushes) Write(c *attune.Call) bool {
+	if c.Ops[0].Verb != attune.Flush {
+		return e.Engine.Write(c)
+	}
+	time.AfterFunc(500*time.Millisecond, func() {
+		if e.Engine.Write(c) {
+			c.Done()
+		}
+	})
+	return false
+}
+
+// A flush is on its way to the new shards while a piece begins to copy. An add succeeds only after the flush of its key, so its item must stay.
+func TestSimFlushInTransitSparesLaterItems(t *testing.T) {
+	var opensTarget atomic.Bool
+	delayTarget := func(c *controller.Config) {
+		c.Hooks.Wrap = func(e consistency.Engine) consistency.Engine {
+			if opensTarget.Load() {
+				return lateFlushes{e}
+			}
+			return e
+		}
+	}
+	everyLevel(t, outerLevels, inPieces(shape{controllers: 3, shards: 2, replicas: 2, tune: delayTarget}), func(w *world) {
+		all, reached := w.fill(w.n(1), "k", 300, "old"), w.atPiece(smallPieces, 0)
+		opensTarget.Store(true)
+		w.beginDividing(3)
+		w.awaitStep(reached)
+		var flushing sync.WaitGroup
+		flushing.Go(func() {
+			if err := w.pipelineOnce(w.n(1), "flush_all\r\n", "OK\r\n"); err != nil {
+				w.t.Error(err)
+			}
+		})
+		time.Sleep(10 * time.Millisecond)
+		early := having(history.Stored, w.doAll(w.n(1), history.Add, all, "new"))
+		flushing.Wait()
+		time.Sleep(history.ReplicationDelay)
+		late := having(history.Stored, w.doAll(w.n(1), history.Add, all, "new"))
+		if len(early)+len(late) != len(all) {
+			w.t.Errorf("%d keys were added during the flush, and %d after it, of %d", len(early), len(late), len(all))
+		}
+		w.awaitDivided(3)
+		w.must(w.have(all, "new"))
 	})
 }
 
