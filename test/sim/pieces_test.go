@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/lab/history"
+	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/replica/policy"
 )
 
@@ -279,6 +280,44 @@ func TestSimFlushInTransitSparesLaterItems(t *testing.T) {
 		}
 		w.awaitDivided(3)
 		w.must(w.have(all, "new"))
+	})
+}
+
+// readiness returns the next line that a controller announces to its proxies.
+func (w *world) readiness(m *machine) string {
+	w.t.Helper()
+	c := w.pipeline(m)
+	defer c.Close()
+	w.must(c.ask(protocol.ReadinessCommand, ""))
+	line, err := c.replies.ReadString('\n')
+	w.must(err)
+	return line
+}
+
+// Proxies learn that receipts may get lost for as long as one piece follows another, but not while the change waits.
+func TestSimWaitingPiecesKeepAllReceipts(t *testing.T) {
+	simulate(t, inPieces(shape{level: linearizable, controllers: 4, shards: 2, durable: true}), func(w *world) {
+		announces := func(field string, lasting time.Duration) {
+			w.t.Helper()
+			for end := time.Now().Add(lasting); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+				if line := w.readiness(w.n(1)); !strings.Contains(line, field) {
+					w.t.Fatalf("got %q, want %s", line, field)
+				}
+			}
+		}
+		reached := w.atPiece(1, 0)
+		w.beginDividing(3)
+		w.awaitStep(reached)
+		announces("once=some", 2*time.Second)
+		w.kill(w.n(4))
+		time.Sleep(10 * time.Second)
+		announces("once=all", time.Second)
+		reached = w.atPiece(0, migrationCopied)
+		w.start(w.n(4))
+		w.awaitStep(reached)
+		announces("once=some", time.Second)
+		w.awaitDivided(3)
+		announces("once=all", time.Second)
 	})
 }
 
