@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/attunekv/attune/consistency/keyspace"
@@ -25,17 +26,18 @@ type Pieces struct {
 // Piece is the slots from From up to, but not including, To.
 type Piece struct{ From, To int }
 
-// AllPieces returns the pieces of a change, in order. The first ones are small: they must fit beside a full cache, while later ones
+// allPieces are the pieces of a change, in order. The first ones are small: they must fit beside a full cache, while later ones
 // have the room that their predecessors have freed.
-func AllPieces() (all []Piece) {
+var allPieces = func() (all []Piece) {
 	for from := 0; from < Slots; from = all[len(all)-1].To {
 		size := min(1+from/4, largestPiece, Slots-from)
 		all = append(all, Piece{from, from + size})
 	}
 	return all
-}
+}()
 
-var allPieces = AllPieces()
+// AllPieces returns the pieces of a change, in order.
+func AllPieces() iter.Seq[Piece] { return slices.Values(allPieces) }
 
 // slotOf returns the slot of a key. Stored maps depend on the formula, so it must stay.
 func slotOf(key []byte, noTags bool) int {
@@ -139,7 +141,7 @@ func pieceWith(slot int) Piece {
 	return allPieces[slices.IndexFunc(allPieces, func(p Piece) bool { return slot < p.To })]
 }
 
-// Moved returns how many slots clients find in the new shards. m must have Pieces.
+// Moved returns how many slots clients find in the new shards of a change in pieces, or 0 if there is none.
 func (m *Map) Moved() int {
 	if to := m.Spaces.Partial(); to != nil {
 		return to.Moved

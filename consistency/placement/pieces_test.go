@@ -16,7 +16,7 @@ func TestSlotsStay(t *testing.T) {
 	if want := []int{130, 130, 4, 4, 4, 2}; !slices.Equal(slots, want) {
 		t.Errorf("got %v, want %v", slots, want)
 	}
-	if n := len(AllPieces()); n != 40 {
+	if n := len(allPieces); n != 40 {
 		t.Errorf("there are %d pieces, and the manual says 40", n)
 	}
 }

@@ -76,6 +76,7 @@ type demand struct {
 	copies float64
 	source float64 // the originals of the copies, if their shards end with the change
 	slack  float64 // what the indexes of new shards may take besides their items
+	fixed  sizes   // in pieces: the parts of source and copies that the shards take however few items they have
 	limit  float64 // what the division gives it
 	size   float64 // of the resource
 	free   float64 // what all demands leave of that; it may be negative
@@ -84,7 +85,7 @@ type demand struct {
 // bytes returns the most that the keyspace takes at any time.
 func (d *demand) bytes() float64 {
 	if d.inPieces {
-		return peakOfPieces(d.source, d.copies)
+		return sizes{d.source, d.copies}.peak()
 	}
 	return d.items + d.copies + d.source
 }
@@ -149,8 +150,9 @@ func (f *forecast) divide(controller string, of resource, size int64) (all []*de
 		switch memory := int64(share * d.size); {
 		case of.kind != room.Memory:
 		case d.inPieces: // the pieces fill the shards evenly, so these need no reserve
-			d.source += float64(room.MembersCost(memory, f.before.HeldOf(f.from, controller)))
-			d.copies += float64(room.MembersCost(memory, held))
+			d.fixed = f.fixedMemory(controller, memory)
+			d.source += d.fixed.source
+			d.copies += d.fixed.copies
 		default:
 			k.Overhead = share - float64(room.PoolCapacity(memory, held))/d.size
 		}
@@ -166,6 +168,19 @@ func (f *forecast) divide(controller string, of resource, size int64) (all []*de
 		d.free = free
 	}
 	return all
+}
+
+// fixedMemory returns what the shards of a change in pieces take on a controller besides their items. share is that of their keyspace, in bytes.
+func (f *forecast) fixedMemory(controller string, share int64) sizes {
+	slackOf := func(held int, s *placement.Space) float64 {
+		return float64(held) * indexSlack(f.copies.Items/float64(s.ShardCount()))
+	}
+	former, held := f.before.HeldOf(f.from, controller), f.after.HeldOf(f.to, controller)
+	emptied := max(slackOf(former, f.from)-float64(share)/mostAdvanced, 0) // what the source still takes in the end
+	return sizes{
+		source: float64(room.MembersCost(share, former)), // its stock includes its indexes
+		copies: float64(room.MembersCost(share, held)) + slackOf(held, f.to) + emptied,
+	}
 }
 
 func (f *forecast) demandOf(space *placement.Space, controller string, of resource) *demand {
@@ -237,7 +252,7 @@ func (f *forecast) keptIn(d *demand) float64 {
 	case d.bytes() == 0, replaced && !sourceEvicts(f.conf, f.from, f.to), !replaced && d.lasting:
 		return 1
 	case replaced && f.inPieces: // a source that is a little above its limit has no need to evict for that
-		return max(d.limit, min(d.source, d.limit*(1+1.0/roomTolerance))) / d.bytes()
+		return sizes{d.source, d.copies}.keptWithin(max(d.limit, min(d.source, d.limit*(1+1.0/roomTolerance))), d.fixed)
 	case replaced:
 		return d.keptBesideCopies()
 	case d.kind == room.Servers: // a keyspace that is removed keeps its room there until the end

@@ -30,7 +30,7 @@ func (mgr *Manager) divide(m *placement.Map) {
 	add := func(of resource, space *placement.Space) {
 		k := mgr.userOf(of, m, space)
 		if i, hasSource := sourceAt[of]; hasSource && dividesWithSource(of, m, space) {
-			users[of][i] = joinPieces(of, m, users[of][i], k)
+			users[of][i] = mgr.joinPieces(of, m, users[of][i], k)
 			return
 		}
 		if space == from {

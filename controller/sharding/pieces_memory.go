@@ -1,9 +1,11 @@
 package sharding
 
 import (
+	"math"
 	"slices"
 
 	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
 )
@@ -11,8 +13,25 @@ import (
 // During a change in pieces, the former and the new shards divide the one share of their keyspace by the slots that they have. One
 // piece counts for both. Only the source knows which items are in use, so the new shards are favored, and the source evicts.
 
-// Empty shards take memory that no piece has freed yet. So their indexes may exceed the share of the keyspace, by up to 1/mostAdvanced.
-const mostAdvanced = 64
+// emptyIndex is about what a replica without items counts against the memory limit, in bytes.
+const emptyIndex = 96 << 10
+
+// indexSlack returns about how many bytes the index of a replica with so many items takes besides their entries.
+func indexSlack(items float64) float64 {
+	return emptyIndex + min(items*float64(index.Overhead), float64(index.Slack)*3/4)
+}
+
+// The indexes of nearly empty shards take memory that no piece frees: those of the target at first, and those of the source in the end.
+// No item is to be evicted for that, so they may exceed the share of the keyspace, by up to 1/mostAdvanced.
+const mostAdvanced = 16
+
+// advanceFor returns those bytes for the local replicas of one side. They include a slot of the share, as nothing frees room for the first piece.
+func advanceFor(side replicaSet, share float64) float64 {
+	slack := side.sum(func(r *replica.Replica) int64 {
+		return min(r.Index.Memory()-int64(r.Len())*index.Overhead, index.Slack)
+	})
+	return min(float64(slack)+share/placement.Slots, share/mostAdvanced)
+}
 
 // pieceInBoth returns the piece for which the source and the target both have room. m has Pieces.
 func pieceInBoth(m *placement.Map) placement.Piece {
@@ -37,8 +56,8 @@ func dividesWithSource(of resource, m *placement.Map, space *placement.Space) bo
 	return of.kind == room.Memory || (of.kind == room.Servers && from.Backend == to.Backend)
 }
 
-// joinPieces returns the local shards of the source and of the target as one user of a resource.
-func joinPieces(of resource, m *placement.Map, source, target room.Keyspace) room.Keyspace {
+// joinPieces returns the local shards of the source and of the target as one user of a resource. mgr.mu is held.
+func (mgr *Manager) joinPieces(of resource, m *placement.Map, source, target room.Keyspace) room.Keyspace {
 	from, to := m.Changing()
 	inSource, inTarget := fractionsAt(pieceInBoth(m))
 	sourceWeight, targetWeight := inSource/float64(from.ShardCount()), inTarget/float64(to.ShardCount())
@@ -52,8 +71,11 @@ func joinPieces(of resource, m *placement.Map, source, target room.Keyspace) roo
 	}
 	both := room.Keyspace{Shards: slices.Concat(source.Shards, target.Shards), MaxItem: max(source.MaxItem, target.MaxItem)}
 	if of.kind == room.Memory {
-		advanced := min(float64(index.Slack)*float64(len(target.Shards)), share/mostAdvanced)
-		both.Overhead = inSource*(source.Overhead-advanced) + inTarget*target.Overhead
+		_, emptying := mgr.openOf(from)
+		_, filling := mgr.openOf(to)
+		atFirst := source.Overhead - advanceFor(filling, share)
+		inTheEnd := target.Overhead - advanceFor(emptying, share)
+		both.Overhead = inSource*atFirst + inTarget*inTheEnd
 	}
 	return both
 }
@@ -65,11 +87,28 @@ func shareOf(k room.Keyspace) (sum float64) {
 	return sum
 }
 
-// peakOfPieces returns the most bytes that a source and its copies take together, if these are their sizes with all keys.
-func peakOfPieces(source, copies float64) (peak float64) {
-	for _, p := range placement.AllPieces() {
-		inSource, inTarget := fractionsAt(p)
-		peak = max(peak, inSource*source+inTarget*copies)
+// sizes are the bytes that a source and its copies each take with all keys.
+type sizes struct{ source, copies float64 }
+
+// during returns the bytes that both take together while a piece is in both.
+func (s sizes) during(p placement.Piece) float64 {
+	inSource, inTarget := fractionsAt(p)
+	return inSource*s.source + inTarget*s.copies
+}
+
+// peak returns the most bytes that both take together during any piece.
+func (s sizes) peak() (peak float64) {
+	for p := range placement.AllPieces() {
+		peak = max(peak, s.during(p))
 	}
 	return peak
+}
+
+// keptWithin returns the fraction of the items with which every piece fits into some bytes. fixed is the part of s that no eviction frees.
+func (s sizes) keptWithin(bytes float64, fixed sizes) float64 {
+	kept := math.Inf(1)
+	for p := range placement.AllPieces() {
+		kept = min(kept, max(bytes-fixed.during(p), 0)/max(s.during(p)-fixed.during(p), 1))
+	}
+	return kept
 }

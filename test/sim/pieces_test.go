@@ -134,6 +134,45 @@ func TestSimFullCacheMovesInPieces(t *testing.T) {
 	}
 }
 
+// Small shards take much of a small limit, even while they are empty. The estimate knows that, and the change evicts little besides.
+func TestSimPiecesEvictLittleForSmallShards(t *testing.T) {
+	inParallel(t)
+	for name, c := range map[string]struct {
+		mib, valueSize, added, from, to int
+		percent                         int64 // that stays, of the items for which the new shards have room
+	}{
+		"more machines": {mib: 32, valueSize: 4000, added: 3, from: 1, to: 16, percent: 99},
+		"more shards":   {mib: 64, valueSize: 8000, from: 1, to: 16, percent: 96},
+		"small items":   {mib: 16, valueSize: 500, from: 3, to: 2, percent: 93},
+	} {
+		t.Run(name, func(t *testing.T) {
+			limit := func(conf *controller.Config) { conf.MemoryLimit = int64(c.mib) << 20 }
+			simulate(t, shape{level: linearizable, controllers: 3, shards: c.from, tune: limit}, func(w *world) {
+				pour := func(prefix string, mib int) {
+					w.pour(w.n(1), keys(prefix, mib<<20/c.valueSize), strings.Repeat("v", c.valueSize), 160_000/c.valueSize, 20*time.Millisecond)
+					time.Sleep(time.Second)
+				}
+				pour("old", c.mib+1)
+				for range c.added {
+					w.start(w.addMachine())
+				}
+				w.awaitHealthy()
+				time.Sleep(10 * time.Second)
+				e := w.estimateOf("shards", fmt.Sprint(c.to))
+				w.must(w.reshard(w.n(1), c.to, 3))
+				w.awaitDivided(c.to)
+				kept := w.items()
+				pour("new", c.mib/4)
+				fit := min(w.items(), e.Items)
+				w.t.Logf("%+v; %d items are kept, and %d fit", e, kept, fit)
+				if off := e.Items - e.Evicted - kept; 100*kept <= c.percent*fit || 100*max(off, -off) > 3*e.Items {
+					w.t.Error("too many items are gone, or the estimate is wrong")
+				}
+			})
+		})
+	}
+}
+
 // A change can be cancelled if its items fit twice, and otherwise until its first piece has moved.
 func TestSimCancellingEndsWithTheFirstPiece(t *testing.T) {
 	simulate(t, shape{level: linearizable, controllers: 3, shards: 2, tune: sharedCache(policy.LRU)}, func(w *world) {
