@@ -48,9 +48,23 @@ func (w *world) migrate(prefix string, options ...string) int64 {
 	return w.keyspaceTable().Last.Evicted
 }
 
+// leeway is what a change of a full cache may take, in percent.
+type leeway struct {
+	memory      int   // of the limit, after each copy
+	overcounted int64 // of all items: those that it reports as evicted, although they stay
+}
+
+var (
+	oneStep = leeway{memory: 102, overcounted: 2}
+	// The indexes of nearly empty shards may exceed the limit by a 16th.
+	piecemeal = leeway{memory: 106, overcounted: 2}
+	// The source has to evict so fast that it lags, and meets items that have just moved.
+	shrinking = leeway{memory: 110, overcounted: 8}
+)
+
 // changeFull overfills a sharedCache, and makes a change. It requires that the items in use stay, and some percent of
 // all; that the others are counted; and that the copies fit.
-func (w *world) changeFull(prefix string, percent int64, inPieces bool, change func() (evicted int64)) {
+func (w *world) changeFull(prefix string, percent int64, most leeway, change func() (evicted int64)) {
 	w.t.Helper()
 	used := w.pourAll(w.n(1), keys(prefix+"used", 40))
 	for _, round := range keys(prefix, len(w.machines)*3) {
@@ -59,17 +73,8 @@ func (w *world) changeFull(prefix string, percent int64, inPieces bool, change f
 	}
 	time.Sleep(time.Second)
 	before := w.items()
-	overcounted := before / 50
-	if inPieces { // the source may evict items that have just moved
-		overcounted = before / 25
-	}
 	w.onStep.Store(new(func(m *machine, c config.Change, step int) {
-		const migrateCopy = 2
-		most := sharedLimit * 102 / 100
-		if inPieces { // the source evicts only as the copies arrive
-			most = sharedLimit * 110 / 100
-		}
-		if c == config.Migration && step == migrateCopy && w.stat(m, "item_memory_bytes") > most {
+		if c == config.Migration && step == migrationCopied && w.stat(m, "item_memory_bytes") > sharedLimit*most.memory/100 {
 			w.t.Errorf("%s: %v has %d bytes after its copy", prefix, m, w.stat(m, "item_memory_bytes"))
 		}
 	}))
@@ -77,7 +82,7 @@ func (w *world) changeFull(prefix string, percent int64, inPieces bool, change f
 	time.Sleep(3 * time.Second)
 	after := w.items()
 	w.t.Logf("%s: %d of %d items are kept", prefix, after, before)
-	if uncounted := before - after - evicted; after < before*percent/100 || uncounted > before/50 || -uncounted > overcounted {
+	if uncounted := before - after - evicted; after < before*percent/100 || uncounted > before/50 || -uncounted > before*most.overcounted/100 {
 		w.t.Errorf("%s: %d of %d items are kept, and %d reported as evicted", prefix, after, before, evicted)
 	}
 	w.must(w.have(used, largeFiller))
@@ -95,23 +100,24 @@ func TestSimFullCacheGetsAnotherServer(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 3, replicas: 2, hash: "ketama", tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		w.start(w.addMachine())
 		w.awaitHealthy()
-		w.changeFull("a", 90, true, func() int64 { return w.migrate("", "client-hashing="+w.hashing(w.hash, w.machines...).String()) })
+		w.changeFull("a", 99, piecemeal, func() int64 { return w.migrate("", "client-hashing="+w.hashing(w.hash, w.machines...).String()) })
 		w.requireSettled(w.pourAll(w.n(1), keys("more", 1500)))
 	})
 }
 
 func TestSimFullCacheIsDivided(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 3, tune: sharedCache(policy.Adaptive)}, func(w *world) {
-		w.changeFull("a", 90, true, func() int64 { return w.divide(3, 2) }) // the third replica frees its room only afterwards
-		w.changeFull("b", 85, true, func() int64 { return w.migrate("", "shards=6") })
-		w.changeFull("c", 90, true, func() int64 { return w.migrate("", "level=causal") })
+		w.changeFull("a", 93, piecemeal, func() int64 { return w.divide(3, 2) }) // the third replica frees its room only afterwards
+		w.changeFull("b", 90, piecemeal, func() int64 { return w.migrate("", "shards=6") })
+		w.changeFull("c", 93, piecemeal, func() int64 { return w.migrate("", "level=causal") })
+		w.changeFull("d", 66, shrinking, func() int64 { return w.migrate("", "shards=1") }) // one shard has room for 70 %
 	})
 }
 
 func TestSimFullKeyspaceIsRemoved(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 2, replicas: 2, keyspaces: "img: memory=50%", tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		w.pourAll(w.n(1), keys("other", 600))
-		w.changeFull("img:", 65, false, func() int64 {
+		w.changeFull("img:", 65, oneStep, func() int64 {
 			w.must(w.changeKeyspace(w.n(1), "action", "remove", "prefix", "img:"))
 			return w.keyspaceTable().Last.Evicted
 		})
@@ -178,7 +184,7 @@ func TestSimFullServersWithoutEvictionAreNotDivided(t *testing.T) {
 // A keyspace has its share only on the controllers that hold it.
 func TestSimKeyspaceStrandsNoMemory(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 6, shards: 6, replicas: 2, tune: sharedCache(policy.Adaptive)}, func(w *world) {
-		w.changeFull("a", 78, false, func() int64 { return w.migrate("img:", "level=eventual", "memory=50%") })
+		w.changeFull("a", 78, oneStep, func() int64 { return w.migrate("img:", "level=eventual", "memory=50%") })
 		w.pourAll(w.n(1), keys("img:", 600))
 		time.Sleep(time.Second)
 		p, err := w.placement(w.n(1))
