@@ -69,12 +69,17 @@ const KeyPrefix = "attune-verify-"
 // KeyspacesOf returns the keyspaces of a controller, each as its prefix and options.
 func KeyspacesOf(t history.Target) (specs []string, err error) {
 	all, err := stats(t, "attune")
+	return keyspacesIn(all), err
+}
+
+// keyspacesIn returns the keyspaces that the response to stats attune lists. It lists none if there is only one.
+func keyspacesIn(all map[string]string) (specs []string) {
 	for name, spec := range all {
 		if strings.TrimRight(name, "0123456789") == "keyspace_" {
 			specs = append(specs, spec)
 		}
 	}
-	return specs, err
+	return specs
 }
 
 // LacksTags reports whether the cluster of a controller has shards without hash tags.
@@ -206,7 +211,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	if len(r.jobs) == 0 {
 		return nil, fmt.Errorf("no workload is called %s; there are %s", strings.Join(o.Workloads, ", "), strings.Join(Workloads(), ", "))
 	}
-	evicted, shards := r.evictions(), r.shardCount()
+	evicted, shards := r.evictions(), r.divisions()
 	for _, j := range r.jobs {
 		j.rec.Begin()
 	}
