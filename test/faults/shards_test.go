@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -96,12 +97,53 @@ func TestReshardUnderLoad(t *testing.T) {
 func TestVerifyJudgesARunThroughAResharding(t *testing.T) {
 	beside(t)
 	s := start(t, attunetest.ClusterOptions{Level: linearizable})
-	o := verify.Defaults()
+	s.verifyThrough(func() { s.reshard(s.Nodes[1], 4, 2) })
+}
+
+// The items take more than half of the memory, or of a Valkey, and all of them stay.
+func TestBulkVerifyJudgesARunThroughPieces(t *testing.T) {
+	beside(t)
+	rows := []attunetest.ClusterOptions{{Level: linearizable, Valkey: true}, {Level: eventual, Valkey: true}, {Level: linearizable}, {Level: causal}}
+	for _, o := range rows[:pick(1, len(rows))] {
+		t.Run(fmt.Sprint(o.Level, ",valkey=", o.Valkey), func(t *testing.T) {
+			s := start(t, o)
+			for _, n := range s.Nodes {
+				if !o.Valkey {
+					break
+				}
+				if _, err := n.Valkey.Do("CONFIG SET maxmemory 64mb"); err != nil {
+					t.Fatal(err)
+				}
+			}
+			c := memcache.New(s.Nodes[0].Listen)
+			c.Timeout = attunetest.Patience
+			defer c.Close()
+			values := make(map[string]string)
+			for i := range 1200 {
+				key := fmt.Sprint("filler", i)
+				values[key] = strings.Repeat(fmt.Sprintf("%9d;", i), 3000)
+				if err := c.Set(&memcache.Item{Key: key, Value: []byte(values[key])}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			s.verifyThrough(func() {
+				if out, err := s.attune(s.Nodes[1], "shards", "4"); err != nil || !strings.Contains(out, "in pieces") {
+					t.Errorf("attune shards: %v: %s", err, out)
+				}
+			})
+			s.reads(s.Nodes[2], values)
+		})
+	}
+}
+
+// verifyThrough requires that verify finds no violation in a run during which the only shard is divided.
+func (s *stage) verifyThrough(divide func()) {
+	t, o := s.t, verify.Defaults()
 	targets, level, _, err := verify.Discover([]string{s.Nodes[0].Listen}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Targets, o.Level, o.Time, o.Conns = targets, level, attunetest.Patience, 12
+	o.Targets, o.Level, o.Time, o.Conns = targets, level, time.Hour, 12 // until the operator has had enough
 	o.Workloads = []string{"register", "cas", "expire", "mixed"}
 	ctx, enough := context.WithCancel(t.Context())
 	var answered atomic.Int64
@@ -115,7 +157,7 @@ func TestVerifyJudgesARunThroughAResharding(t *testing.T) {
 	operator.Go(func() {
 		defer enough()
 		awaitCommands()
-		s.reshard(s.Nodes[1], 4, 2)
+		divide()
 		awaitCommands()
 	})
 	report, err := verify.Run(ctx, o)

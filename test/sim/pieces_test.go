@@ -222,6 +222,21 @@ func TestSimPiecesUnderLoad(t *testing.T) {
 	})
 }
 
+// No client has made the copies of a piece, or has deleted their originals.
+func TestSimWatchLeavesOutThePieces(t *testing.T) {
+	everyLevel(t, outerLevels, inPieces(shape{controllers: 3, shards: 2, replicas: 2}), func(w *world) {
+		w.fill(w.n(1), "k", 200, "v")
+		next := w.watch(w.n(1), "k")
+		w.migrate("", "shards=3")
+		last := w.fill(w.n(2), "klast", 1, "v")[0]
+		for event := next(); event.Key != last; event = next() {
+			if event.Key != "" {
+				w.t.Fatalf("the watch shows %+v", event)
+			}
+		}
+	})
+}
+
 // Between pieces the keys are in two shards, and writes to different keys could overtake each other.
 func TestSimKeyspaceWithOneShardChangesInOneStep(t *testing.T) {
 	everyLevel(t, linearizableOnly, inPieces(shape{controllers: 3, shards: 2, keyspaces: "one: shards=1"}), func(w *world) {
@@ -320,6 +335,60 @@ func TestSimFlushInTransitSparesLaterItems(t *testing.T) {
 		w.awaitDivided(3)
 		w.must(w.have(all, "new"))
 	})
+}
+
+// The values of a full cache move from the memory to cache servers, and on to others.
+func TestSimPiecesChangeTheBackend(t *testing.T) {
+	twoBackends := func(c *controller.Config) {
+		first, second, _ := strings.Cut(c.Backend, ",")
+		c.Backend, c.KeyspaceBackends = "embedded", map[string]string{"first": first, "second": "memcached://" + second}
+		sharedCache(policy.LRU)(c)
+	}
+	s := shape{controllers: 3, shards: 2, serversEach: 2, tune: twoBackends}
+	s.server.Memory = 2 * sharedLimit
+	everyLevel(t, outerLevels, inPieces(s), func(w *world) {
+		w.pourAll(w.n(1), keys("cold", 1000))
+		kept, check := w.pourAll(w.n(1), keys("k", 300)), w.storeAndDelete("")
+		before := w.items()
+		for _, backend := range []string{"first", "second"} {
+			w.migrate("", "backend="+backend)
+			time.Sleep(10 * time.Second)
+			w.must(w.have(kept, largeFiller))
+			check()
+			if now := w.items(); now < before*99/100 {
+				w.t.Errorf("%s has %d of %d items", backend, now, before)
+			}
+		}
+		if begun, left := w.journal.count(piecesMessage), len(w.n(1).servers[0].Keys()); begun != 2 || left > 0 {
+			w.t.Errorf("%d changes were made in pieces, and the former server has %d records", begun, left)
+		}
+	})
+}
+
+// A keyspace without eviction keeps its items, and takes new ones, while a full keyspace beside it moves in pieces. It moves in one step itself.
+func TestSimPiecesSpareAKeyspaceWithoutEviction(t *testing.T) {
+	memory, servers := shape{controllers: 3, tune: sharedCache(policy.Adaptive)}, trio()
+	servers.server.Memory = sharedLimit
+	for name, s := range map[string]shape{"memory": memory, "servers": servers} {
+		s.shards, s.keyspaces = 2, "s: eviction=none memory=25%"
+		t.Run(name, func(t *testing.T) {
+			everyLevel(t, outerLevels, inPieces(s), func(w *world) {
+				sessions := w.pourAll(w.n(1), keys("s:old", 40))
+				w.pourAll(w.n(1), keys("k", 1200))
+				reached := w.atPiece(smallPieces, migrationCopied)
+				w.must(w.reshard(w.n(1), 3, 3))
+				w.awaitStep(reached)
+				sessions = append(sessions, w.pourAll(w.n(1), keys("s:new", 20))...)
+				w.pourAll(w.n(1), keys("more", 1200))
+				w.awaitDivided(4)
+				w.migrate("s:", "shards=2")
+				w.must(w.have(sessions, largeFiller))
+				if begun := w.journal.count(piecesMessage); begun != 1 || w.serverTotals().Evictions > 0 {
+					w.t.Errorf("%d changes were made in pieces, and the servers have evicted %d items", begun, w.serverTotals().Evictions)
+				}
+			})
+		})
+	}
 }
 
 // readiness returns the next line that a controller announces to its proxies.
