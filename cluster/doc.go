@@ -17,7 +17,7 @@
 //
 //	lifetime   the goroutines, and their shutdown       lifetime.go
 //	identity   this controller, and its peer checks     identity.go, kind.go, undecided.go, handshake.go, secure.go
-//	members    its peers, dead ones included            members.go, leave.go, meta.go, listeners.go
+//	members    its peers, dead ones included            table.go, member.go, meta.go, departure.go, and others
 //	faults     injected faults of network and clock     fault.go, standing.go
 //	conns      the connections that it reads            conns.go
 //	calls      its requests that wait for a response    call.go

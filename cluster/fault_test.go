@@ -263,7 +263,7 @@ func TestReconnectAfterPartition(t *testing.T) {
 func TestSearchInterval(t *testing.T) {
 	self := newIdentity(Options{Expect: 300})
 	self.hash.Store(Hash(testCluster))
-	c := &discovery{self: self, members: newMembers(self)}
+	c := &discovery{self: self, members: self.newTable()}
 	failed := &record{name: "failed", aliveSince: time.Now().Add(-48 * time.Hour)}
 	c.members.byName["failed"] = failed
 	for _, w := range []struct {

@@ -34,7 +34,7 @@ func TestNothingStartsAfterTheEnd(t *testing.T) {
 // The table names the ids whose links are obsolete: those replaced, and those dead for long.
 func TestMembersAreReplacedAndForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMembers(newIdentity(options("a")))
+		m := newIdentity(options("a")).newTable()
 		for _, step := range []struct{ id, replaced uint64 }{{2, 0}, {2, 0}, {4, 2}} {
 			if got := m.update("b", "h:1", meta{id: step.id}); got != step.replaced {
 				t.Errorf("%d replaces %d, want %d", step.id, got, step.replaced)
@@ -57,7 +57,7 @@ func TestFaultEndsOnTime(t *testing.T) {
 		life, self := newLifetime(), newIdentity(options("a"))
 		self.advertised.Store(new(advertised))
 		var fs faults
-		fs.open(life, newMembers(self), self.log)
+		fs.open(life, self.newTable(), self.log)
 		if _, err := fs.start(Fault{Kind: FaultPause}, MaxFault); err != nil {
 			t.Fatal(err)
 		}
@@ -115,7 +115,7 @@ func TestConnsAreBoundedAndClosed(t *testing.T) {
 // The next instance may be announced before the death of the one that has left.
 func TestLeavingOutlastsAQuickRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &Cluster{members: newMembers(newIdentity(options("a")))}
+		c := &Cluster{members: newIdentity(options("a")).newTable()}
 		start := func(id uint64) {
 			c.members.update("b", "h:1", meta{id: id, ready: true})
 			time.Sleep(time.Minute)

@@ -26,7 +26,7 @@ func TestWhoIsRecalled(t *testing.T) {
 		self := newIdentity(Options{Name: "survivor", Expect: 4, Join: []string{"seed"}})
 		self.hash.Store(Hash(testCluster))
 		self.advertised.Store(&advertised{gossip: "127.0.0.1:1"})
-		d := &discovery{self: self, members: newMembers(self)}
+		d := &discovery{self: self, members: self.newTable()}
 		d.seeds.leadHere.Store(c.listed)
 		for i := range c.count + c.rank {
 			r := c.absent

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"slices"
 	"time"
 )
 
@@ -10,43 +9,8 @@ import (
 // new controller may have its name by mistake, or as a replacement that its host name now leads to. So the addresses of former
 // instances are kept, and compared. Only the operator can rule that out, by [Options.UniqueNames].
 
-const (
-	// maxFormers limits the former instances that are remembered.
-	maxFormers = 1024
-	// successorTimeout is how long a new instance may take to show that it runs.
-	successorTimeout = time.Second
-)
-
-// former is an instance of a peer that the member table no longer lists.
-type former struct {
-	id        uint64
-	gossip    string // ip:port
-	wasMember bool   // it belonged to a cluster
-	left      bool   // it has announced its exit
-}
-
-// noteFormerLocked remembers the instance in r, which is about to be replaced or dropped.
-func (m *members) noteFormerLocked(r *record) {
-	m.formers = slices.DeleteFunc(m.formers, func(f former) bool { return f.id == r.id })
-	if len(m.formers) == maxFormers {
-		// A controller that keeps restarting, and is never admitted, must not displace the members.
-		i := max(slices.IndexFunc(m.formers, func(f former) bool { return !f.wasMember }), 0)
-		m.formers = slices.Delete(m.formers, i, i+1)
-	}
-	m.formers = append(m.formers, former{id: r.id, gossip: r.gossip, wasMember: r.cluster != 0, left: r.leaves()})
-}
-
-// formerOf returns the former instance that had the replica with an id.
-func (m *members) formerOf(replica uint64) (_ former, known bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, f := range m.formers {
-		if HasReplica(f.id, replica) {
-			return f, true
-		}
-	}
-	return former{}, false
-}
+// successorTimeout is how long a new instance may take to show that it runs.
+const successorTimeout = time.Second
 
 // HasReplica reports whether a replica belongs to the controller with an id. With one shard, the two ids are equal.
 func HasReplica(controller, replica uint64) bool {
@@ -59,7 +23,8 @@ func (c *Cluster) HasRestarted(ctx context.Context, replica uint64, successor Me
 	if successor.Self {
 		return true
 	}
-	if !c.hasUniqueName(successor) && !c.hasVacated(replica) {
+	hadReplica := func(id uint64) bool { return HasReplica(id, replica) }
+	if !c.hasUniqueName(successor) && !c.members.hasVacated(hadReplica) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, successorTimeout)
@@ -71,18 +36,4 @@ func (c *Cluster) HasRestarted(ctx context.Context, replica uint64, successor Me
 // another set of unique names, such as a StatefulSet in another namespace.
 func (c *Cluster) hasUniqueName(peer Member) bool {
 	return c.o.UniqueNames && c.members.joinOf(peer.Name) == c.joinHash
-}
-
-// hasVacated reports whether the process with a replica has announced its exit, or a live controller has taken its address.
-func (c *Cluster) hasVacated(replica uint64) bool {
-	was, known := c.members.formerOf(replica)
-	if !known {
-		return false
-	}
-	return was.left || slices.ContainsFunc(c.Members(), func(m Member) bool { return m.Alive && m.Gossip == was.gossip })
-}
-
-// HasNewcomer reports whether a live peer waits to be admitted to a cluster.
-func (c *Cluster) HasNewcomer() bool {
-	return slices.ContainsFunc(c.Members(), func(m Member) bool { return m.Alive && !m.Self && m.Cluster == 0 })
 }

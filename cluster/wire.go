@@ -97,9 +97,9 @@ func (h *hello) append(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, h.cluster)
 	b = binary.LittleEndian.AppendUint64(b, h.from)
 	b = binary.LittleEndian.AppendUint64(b, h.to)
-	b = appendText(b, h.name)
-	b = appendText(b, h.kind)
-	return appendText(b, h.peer)
+	b = wire.AppendText(b, h.name)
+	b = wire.AppendText(b, h.kind)
+	return wire.AppendText(b, h.peer)
 }
 
 // errVersion is returned by parseHello for a peer with another protocol version, in which the
@@ -115,7 +115,7 @@ func parseHello(b []byte) (hello, error) {
 		return hello{}, errVersion
 	}
 	h := hello{class: Class(c.U8()), cluster: c.U64(), from: c.U64(), to: c.U64()}
-	h.name, h.kind, h.peer = readText(&c), readText(&c), readText(&c)
+	h.name, h.kind, h.peer = c.Text(), c.Text(), c.Text()
 	switch {
 	case c.Bad:
 		return hello{}, protocolError("truncated HELLO")
@@ -137,12 +137,12 @@ func (w *welcome) append(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, w.id)
 	b = binary.LittleEndian.AppendUint64(b, w.nonce)
 	b = binary.LittleEndian.AppendUint64(b, w.age)
-	return appendText(b, w.name)
+	return wire.AppendText(b, w.name)
 }
 
 func parseWelcome(b []byte) (welcome, error) {
 	c := wire.Reader{Rest: b}
-	w := welcome{id: c.U64(), nonce: c.U64(), age: c.U64(), name: readText(&c)}
+	w := welcome{id: c.U64(), nonce: c.U64(), age: c.U64(), name: c.Text()}
 	if c.Bad {
 		return welcome{}, protocolError("truncated WELCOME")
 	}

@@ -115,6 +115,9 @@ func (r *Reader) Flag() bool {
 // Sized reads what [AppendSized] wrote. The result aliases the message.
 func (r *Reader) Sized() []byte { return r.Take(r.Uvarint()) }
 
+// Text reads what [AppendText] wrote.
+func (r *Reader) Text() string { return string(r.Take(uint64(r.U8()))) }
+
 // End reports whether the whole message was read without an error.
 func (r *Reader) End() bool { return !r.Bad && len(r.Rest) == 0 }
 
@@ -124,6 +127,11 @@ func AppendFlag(b []byte, set bool) []byte {
 		return append(b, 1)
 	}
 	return append(b, 0)
+}
+
+// AppendText appends the length of s in one byte, and s, which has at most 255 bytes.
+func AppendText(b []byte, s string) []byte {
+	return append(append(b, byte(len(s))), s...)
 }
 
 // AppendSized appends the length of data as a varint, and data.
