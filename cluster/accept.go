@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/internal/access/tlsfiles"
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/rawio"
@@ -171,7 +172,7 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 		// This controller may join another cluster at any time: either setCluster finds this connection and closes it,
 		// or it has already changed the hash that is compared below. The same holds for noteRelease.
 		c.conns.identify(conn, connPeer{h.cluster, h.from, h.class})
-		if foreign(h.cluster, c.hash.Load()) || c.checkRelease(h.name, h.from) != nil {
+		if members.Foreign(h.cluster, c.hash.Load()) || c.checkRelease(h.name, h.from) != nil {
 			return h, &rejection{c.checkHello(&h)}
 		}
 	}
@@ -180,7 +181,7 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 		return h, err
 	}
 	if h.to != 0 {
-		c.members.noteUnlisted(h.from, endpoint{h.peer, conn.tls != nil})
+		c.members.NoteUnlisted(h.from, members.Endpoint{Addr: h.peer, TLS: conn.tls != nil})
 		c.links.resetBackoff(h.from)
 	}
 	if h.to != 0 && h.class == Control {
@@ -194,7 +195,7 @@ func (c *Cluster) hop(conn *socket, h hello) uint64 {
 	if conn.relay == "" {
 		return h.from
 	}
-	return c.members.idOf(conn.relay)
+	return c.members.IDOf(conn.relay)
 }
 
 // read reads frames until the connection ends.

@@ -27,7 +27,7 @@ func (d *discovery) followAddress(m *addressState) (moved bool) {
 	if !m.changedAt.IsZero() && time.Since(m.changedAt) > searchAllFor {
 		m.changedAt = time.Time{}
 		// The new memberlist has no record of members that died meanwhile.
-		d.members.markDeadExcept(d.list.Load().Members())
+		d.members.MarkDeadExcept(d.list.Load().Members())
 	}
 	old := d.self.advertised.Load().ip
 	automatic := d.bound.IP.IsUnspecified() && d.self.o.GossipAdvertise == ""

@@ -70,7 +70,7 @@ func TestNotSentWasNotExecuted(t *testing.T) {
 		}
 		never("unknown node", "known", 99, within(t), testKind)
 		never("itself", "known", a.o.ID, within(t), testKind)
-		if name := a.members.describe(b.o.ID); name != "b" {
+		if name := a.members.Describe(b.o.ID); name != "b" {
 			t.Errorf("errors name b as %q", name)
 		}
 		never("no handler", "handler", b.o.ID, within(t), testKind+1)

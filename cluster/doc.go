@@ -3,7 +3,7 @@
 //
 // There are two ports. The gossip port belongs to hashicorp/memberlist, which does
 // membership and failure detection. It also carries up to 512 bytes of metadata per
-// controller ([Member]), but no data: its packets are filled with membership first, and
+// controller ([members.Meta]), but no data: its packets are filled with membership first, and
 // its queues drop what does not fit. The peer port is TCP and carries everything else,
 // in four classes, so that a vote never waits behind a value.
 //
@@ -17,7 +17,7 @@
 //
 //	lifetime   the goroutines, and their shutdown       lifetime.go
 //	identity   this controller, and its peer checks     identity.go, kind.go, undecided.go, handshake.go, secure.go
-//	members    its peers, dead ones included            table.go, member.go, meta.go, departure.go, and others
+//	members    its peers, dead ones included            package members; membership.go, leave.go
 //	faults     injected faults of network and clock     fault.go, standing.go
 //	conns      the connections that it reads            conns.go
 //	calls      its requests that wait for a response    call.go

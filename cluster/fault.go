@@ -13,6 +13,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/address"
 )
@@ -102,7 +103,7 @@ func (c *Cluster) Inject(f Fault, lasts time.Duration) (Fault, error) {
 		// The peers wait for responses to the requests on these connections.
 		c.conns.closeIf(func(p connPeer) bool {
 			carriesResponses := p.class == Calls || p.class == Bulk
-			return p.from != 0 && carriesResponses && f.affects(c.members.nameOf(p.from))
+			return p.from != 0 && carriesResponses && f.affects(c.members.NameOf(p.from))
 		})
 	}
 	return f, err
@@ -143,7 +144,7 @@ type faults struct {
 	active atomic.Pointer[[]Fault]
 
 	life    *lifetime
-	members *members // maps ids to the names that faults use
+	members *members.Table // maps ids to the names that faults use
 	log     *zap.Logger
 	abort   func(id uint64) // see [Cluster.Abort]
 
@@ -152,8 +153,8 @@ type faults struct {
 	ends map[int]context.CancelFunc // ends each active fault, by ID
 }
 
-func (fs *faults) open(life *lifetime, members *members, log *zap.Logger) {
-	fs.life, fs.members, fs.log, fs.ends = life, members, log, make(map[int]context.CancelFunc)
+func (fs *faults) open(life *lifetime, table *members.Table, log *zap.Logger) {
+	fs.life, fs.members, fs.log, fs.ends = life, table, log, make(map[int]context.CancelFunc)
 }
 
 // list returns the active faults, which must not be modified.
@@ -175,9 +176,9 @@ func (fs *faults) setLocked(all []Fault) {
 
 // check validates a requested fault.
 func (fs *faults) check(f *Fault, lasts time.Duration) error {
-	known := fs.members.all()
+	known := fs.members.All()
 	for _, name := range f.Peers {
-		if !slices.ContainsFunc(known, func(m Member) bool { return m.Name == name && !m.Self }) {
+		if !slices.ContainsFunc(known, func(m members.Member) bool { return m.Name == name && !m.Self }) {
 			return fmt.Errorf("unknown peer %q", name)
 		}
 	}
@@ -238,7 +239,7 @@ func (fs *faults) endLocked(f Fault) {
 	fs.setLocked(slices.DeleteFunc(slices.Clone(fs.list()), func(one Fault) bool { return one.ID == f.ID }))
 	if f.Silent {
 		for _, name := range f.Peers {
-			fs.abort(fs.members.idOf(name)) // calls without a deadline would wait for ever
+			fs.abort(fs.members.IDOf(name)) // calls without a deadline would wait for ever
 		}
 	}
 	fs.log.Warn("injected fault ended", zap.Stringer("fault", f))
@@ -295,7 +296,7 @@ func (fs *faults) apply(id uint64) error {
 	if fs.active.Load() == nil {
 		return nil
 	}
-	lost, hold := fs.effectOn(fs.members.nameOf(id))
+	lost, hold := fs.effectOn(fs.members.NameOf(id))
 	if lost {
 		return errFault
 	}
@@ -327,7 +328,7 @@ func (fs *faults) gossipLost(addr string, anyPort bool) bool {
 		return false
 	}
 	host := address.Of(addr).Host()
-	lost, _ := fs.effectOn(fs.members.nameAt(func(name, gossip string) bool {
+	lost, _ := fs.effectOn(fs.members.NameAt(func(name, gossip string) bool {
 		at := address.Of(gossip).Host()
 		sameHost := anyPort && at == host
 		return gossip == addr || (sameHost && fs.partitioned(name))

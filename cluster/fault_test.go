@@ -7,10 +7,12 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap/zapcore"
 
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )
@@ -261,11 +263,6 @@ func TestReconnectAfterPartition(t *testing.T) {
 
 // A member that failed for good causes few searches, and fewest in a large cluster.
 func TestSearchInterval(t *testing.T) {
-	self := newIdentity(Options{Expect: 300})
-	self.hash.Store(Hash(testCluster))
-	c := &discovery{self: self, members: self.newTable()}
-	failed := &record{name: "failed", aliveSince: time.Now().Add(-48 * time.Hour)}
-	c.members.byName["failed"] = failed
 	for _, w := range []struct {
 		alive     int
 		ago       time.Duration
@@ -276,16 +273,23 @@ func TestSearchInterval(t *testing.T) {
 		{2, time.Hour, searchEvery / 2, searchEvery},
 		{299, time.Second, searchEvery / 2, searchEvery},
 	} {
-		for i := len(c.members.byName) - 1; i < w.alive; i++ {
-			c.members.byName[strconv.Itoa(i)] = &record{alive: true}
-		}
-		failed.diedAt = time.Now().Add(-w.ago)
-		if wait := c.searchInterval(); wait < w.low || wait > w.high+time.Since(failed.diedAt)-w.ago {
-			t.Errorf("%d live, failed %v ago: the next search is in %v, want %v to %v", w.alive, w.ago, wait, w.low, w.high)
-		}
-	}
-	failed.leftAt = failed.diedAt
-	if wait := c.searchInterval(); wait != searchEvery {
-		t.Errorf("the next search for a member that left is in %v", wait)
+		synctest.Test(t, func(t *testing.T) {
+			self := newIdentity(Options{Expect: 300})
+			self.hash.Store(Hash(testCluster))
+			d := &discovery{self: self, members: self.newTable()}
+			for i := range w.alive {
+				d.members.Update(strconv.Itoa(i), "h:1", members.Meta{ID: uint64(2 + i)})
+			}
+			d.members.Update("failed", "h:1", members.Meta{ID: 1})
+			d.members.MarkDead("failed")
+			time.Sleep(w.ago)
+			if wait := d.searchInterval(); wait < w.low || wait > w.high {
+				t.Errorf("%d live, failed %v ago: the next search is in %v, want %v to %v", w.alive, w.ago, wait, w.low, w.high)
+			}
+			d.members.MarkLeft(1, members.Departure{At: time.Now()})
+			if wait := d.searchInterval(); wait != searchEvery {
+				t.Errorf("the next search for a member that left is in %v", wait)
+			}
+		})
 	}
 }

@@ -1,10 +1,10 @@
 package cluster
 
 import (
-	"encoding/binary"
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/test/attunetest"
 	"github.com/attunekv/attune/test/simnet"
 )
@@ -26,16 +26,6 @@ func leave(t *testing.T, c *Cluster) {
 		t.Fatal(err)
 	}
 	c.Close()
-}
-
-func TestLateGossipDoesNotUndoLeaving(t *testing.T) {
-	now := time.Now()
-	for after, want := range map[time.Duration]bool{200 * time.Millisecond: true, 2 * time.Second: false} {
-		r := record{leftAt: now, aliveSince: now.Add(100 * time.Millisecond), diedAt: now.Add(after)}
-		if r.left() != want {
-			t.Errorf("dead %v after the announcement, it has left: %v", after, !want)
-		}
-	}
 }
 
 // A member that is partitioned while another leaves takes that one for failed, and learns that
@@ -61,33 +51,6 @@ func TestPartitionedMemberLearnsOfALeave(t *testing.T) {
 	})
 }
 
-// An announcement that is older than the last sign of life belongs to an earlier period.
-func TestLeftBeforeItWasSeen(t *testing.T) {
-	simnet.Test(t, func(t *testing.T) {
-		a, b := pair(t)
-		id := b.o.ID
-		said := func(ago time.Duration) []byte {
-			return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, id), uint64(ago.Milliseconds()))
-		}
-		b.Close()
-		gone(t, a, id)
-		a.members.mergeLeft(said(time.Hour))
-		for _, damaged := range [][]byte{said(0)[:15], said(-time.Second), said(2 * forgetAfter)} {
-			a.members.mergeLeft(damaged)
-		}
-		if gone(t, a, id) {
-			t.Error("accepted an outdated announcement")
-		}
-		a.members.mergeLeft(said(0))
-		if !gone(t, a, id) {
-			t.Error("ignored a current announcement")
-		}
-		if got := a.members.encodeLeft(); len(got) != 16 || binary.LittleEndian.Uint64(got) != id {
-			t.Errorf("passes on %x", got)
-		}
-	})
-}
-
 // A late gossip update from before a member left does not revive it.
 func TestLateUpdateAfterLeave(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
@@ -95,7 +58,7 @@ func TestLateUpdateAfterLeave(t *testing.T) {
 		ready := func() bool { m, _ := a.Member(b.o.ID); return m.Ready }
 		b.SetReady(true)
 		attunetest.Eventually(t, "it is ready", ready)
-		a.members.markLeft(b.o.ID, departure{at: time.Now()})
+		a.members.MarkLeft(b.o.ID, members.Departure{At: time.Now()})
 		b.SetReady(false)
 		attunetest.Eventually(t, "it is not ready", func() bool { return !ready() })
 		b.Close()

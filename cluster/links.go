@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/internal/resource/sleep"
 )
@@ -19,7 +20,7 @@ import (
 type links struct {
 	self    *identity
 	life    *lifetime
-	members *members // has the addresses
+	members *members.Table // has the addresses
 	faults  *faults
 	calls   *calls // a call fails when its frame is lost
 	stats   *[classes]classCounters
@@ -46,7 +47,7 @@ func (ls *links) to(id uint64, class Class) *link {
 	if l != nil {
 		return l
 	}
-	if id == ls.self.o.ID || ls.members.endpoint(id).addr == "" {
+	if id == ls.self.o.ID || ls.members.Endpoint(id).Addr == "" {
 		return nil
 	}
 	ls.mu.Lock()
@@ -196,18 +197,18 @@ func (ls *links) reaches(ctx context.Context, id, via uint64) bool {
 
 // dialVia connects to a peer through the relay via, or directly if via is 0, and completes the handshake.
 func (ls *links) dialVia(ctx context.Context, id, via uint64, class Class) (net.Conn, error) {
-	at := ls.members.endpoint(id)
-	if at.addr == "" {
+	at := ls.members.Endpoint(id)
+	if at.Addr == "" {
 		return nil, errors.New("peer address unknown")
 	}
 	conn, _, err := ls.self.handshakeOver(ctx, at, id, class, func() (net.Conn, error) {
 		if via != 0 {
 			return ls.openTunnel(ctx, via, id)
 		}
-		if err := ls.faults.connect(ctx, ls.members.nameOf(id)); err != nil {
+		if err := ls.faults.connect(ctx, ls.members.NameOf(id)); err != nil {
 			return nil, err
 		}
-		return ls.self.dialHost(ctx, at.addr, connectTimeout)
+		return ls.self.dialHost(ctx, at.Addr, connectTimeout)
 	})
 	var refused *rejection
 	var untrusted *tlsError
@@ -215,14 +216,14 @@ func (ls *links) dialVia(ctx context.Context, id, via uint64, class Class) (net.
 	case err == nil:
 		return conn, nil
 	case errors.As(err, &refused):
-		ls.self.warnings.logRejection(at.addr, "a peer rejects this controller: ", refused)
+		ls.self.warnings.logRejection(at.Addr, "a peer rejects this controller: ", refused)
 		if strings.Contains(refused.reason, neverMerged) {
 			ls.foreign(id)
 		}
 	case errors.As(err, &untrusted):
-		ls.self.warnings.warn(at.addr, "no connection to a peer: "+untrusted.Error())
+		ls.self.warnings.warn(at.Addr, "no connection to a peer: "+untrusted.Error())
 	case ctx.Err() == nil:
-		ls.self.log.Debug("no connection to a peer", zap.String("peer", at.addr), zap.Stringer("class", class), zap.Error(err))
+		ls.self.log.Debug("no connection to a peer", zap.String("peer", at.Addr), zap.Stringer("class", class), zap.Error(err))
 	}
 	return nil, err
 }

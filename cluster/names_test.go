@@ -48,7 +48,7 @@ func TestSlowLookupsOfSeedsAndPeersFinish(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			attunetest.Eventually(t, "b has found a", func() bool { return b.members.countAlive() > 0 })
+			attunetest.Eventually(t, "b has found a", func() bool { return b.members.CountAlive() > 0 })
 			attunetest.Eventually(t, "b reaches a by its name", func() bool {
 				nc, err := b.dialHost(t.Context(), a.PeerAddr(), connectTimeout)
 				return err == nil && nc.Close() == nil

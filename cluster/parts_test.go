@@ -31,27 +31,6 @@ func TestNothingStartsAfterTheEnd(t *testing.T) {
 	})
 }
 
-// The table names the ids whose links are obsolete: those replaced, and those dead for long.
-func TestMembersAreReplacedAndForgotten(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := newIdentity(options("a")).newTable()
-		for _, step := range []struct{ id, replaced uint64 }{{2, 0}, {2, 0}, {4, 2}} {
-			if got := m.update("b", "h:1", meta{id: step.id}); got != step.replaced {
-				t.Errorf("%d replaces %d, want %d", step.id, got, step.replaced)
-			}
-		}
-		m.markDead("b")
-		time.Sleep(forgetAfter)
-		if gone := m.dropDead(); gone != nil || m.nameOf(4) != "b" || m.nameOf(2) != "" {
-			t.Errorf("forgot %v; 4 is %q, and 2 is %q", gone, m.nameOf(4), m.nameOf(2))
-		}
-		time.Sleep(time.Second)
-		if gone := m.dropDead(); !slices.Equal(gone, []uint64{4}) || m.nameOf(4) != "" {
-			t.Errorf("forgot %v; 4 is %q", gone, m.nameOf(4))
-		}
-	})
-}
-
 func TestFaultEndsOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		life, self := newLifetime(), newIdentity(options("a"))
@@ -110,22 +89,4 @@ func TestConnsAreBoundedAndClosed(t *testing.T) {
 	if cs.add(late) || slices.ContainsFunc(all, func(c closable) bool { return !c.closed }) {
 		t.Error("one is open after close")
 	}
-}
-
-// The next instance may be announced before the death of the one that has left.
-func TestLeavingOutlastsAQuickRestart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := &Cluster{members: newIdentity(options("a")).newTable()}
-		start := func(id uint64) {
-			c.members.update("b", "h:1", meta{id: id, ready: true})
-			time.Sleep(time.Minute)
-		}
-		start(2)
-		c.members.markLeft(2, departure{at: time.Now()})
-		start(3)
-		start(4)
-		if left, crashed := c.ReplacedAfterLeaving("b", 2), c.ReplacedAfterLeaving("b", 3); !left || crashed {
-			t.Errorf("%t for the instance that has left, %t for the one that has crashed", left, crashed)
-		}
-	})
 }

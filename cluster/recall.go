@@ -3,6 +3,7 @@ package cluster
 import (
 	"slices"
 
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
@@ -29,7 +30,7 @@ func (d *discovery) recall() {
 		sleep.For(d.life.ctx, recallEvery)
 		if len(sought) == 0 {
 			select {
-			case <-d.members.losses():
+			case <-d.members.Losses():
 			case <-d.life.ctx.Done():
 			}
 		}
@@ -37,13 +38,13 @@ func (d *discovery) recall() {
 }
 
 // toRecall returns the members at which this controller has to knock now.
-func (d *discovery) toRecall() []Member {
-	absent, rank := d.members.mayBeRestarting()
+func (d *discovery) toRecall() []members.Member {
+	absent, rank := d.members.MayBeRestarting()
 	if d.self.hash.Load() == 0 || rank >= maxRecallers {
 		return nil
 	}
 	together := len(absent)
-	absent = slices.DeleteFunc(absent, func(m Member) bool {
+	absent = slices.DeleteFunc(absent, func(m members.Member) bool {
 		tooFewToFound := together < m.Expect
 		return tooFewToFound || d.soughtJoin(m.Name) == 0 || d.isSelf(m.Gossip)
 	})

@@ -3,6 +3,8 @@ package cluster
 import (
 	"context"
 	"time"
+
+	"github.com/attunekv/attune/cluster/members"
 )
 
 // A new controller under the name of a member does not prove that the member has ended: the member may be cut off, and the
@@ -19,12 +21,12 @@ func HasReplica(controller, replica uint64) bool {
 
 // HasRestarted reports whether there is proof that the process with a replica has ended, and that successor, a live member
 // with the same name and another id, runs in its place. It may wait a second for the successor.
-func (c *Cluster) HasRestarted(ctx context.Context, replica uint64, successor Member) bool {
+func (c *Cluster) HasRestarted(ctx context.Context, replica uint64, successor members.Member) bool {
 	if successor.Self {
 		return true
 	}
 	hadReplica := func(id uint64) bool { return HasReplica(id, replica) }
-	if !c.hasUniqueName(successor) && !c.members.hasVacated(hadReplica) {
+	if !c.hasUniqueName(successor) && !c.members.HasVacated(hadReplica) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, successorTimeout)
@@ -34,6 +36,6 @@ func (c *Cluster) HasRestarted(ctx context.Context, replica uint64, successor Me
 
 // hasUniqueName reports whether no other controller can run under the name of a peer. A peer with another Join may come from
 // another set of unique names, such as a StatefulSet in another namespace.
-func (c *Cluster) hasUniqueName(peer Member) bool {
-	return c.o.UniqueNames && c.members.joinOf(peer.Name) == c.joinHash
+func (c *Cluster) hasUniqueName(peer members.Member) bool {
+	return c.o.UniqueNames && c.members.JoinOf(peer.Name) == c.joinHash
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/test/simnet"
 )
 
@@ -18,7 +19,7 @@ func TestDialerChecksItsPeer(t *testing.T) {
 				o.TLS.Files = member(t, ca, certified)
 			}
 			a, b := start(t, secured(t, ca, "a", true)), start(t, o)
-			conn, _, err := a.handshake(within(t), endpoint{b.PeerAddr(), certified != ""}, 0, Calls)
+			conn, _, err := a.handshake(within(t), members.Endpoint{Addr: b.PeerAddr(), TLS: certified != ""}, 0, Calls)
 			if err == nil {
 				conn.Close()
 			}

@@ -174,12 +174,11 @@ func TestStrangersAtThePeerPort(t *testing.T) {
 				o.TLS = TLS{Files: c.files(t)}
 			}
 			stranger := start(t, o)
-			stranger.members.update("a", a.GossipAddr(), a.meta())
+			announced := a.meta()
 			if c.files == nil {
-				stranger.members.mu.Lock()
-				stranger.members.byName["a"].tls = false // as before its restart
-				stranger.members.mu.Unlock()
+				announced.TLS = false // as before its restart
 			}
+			stranger.members.Update("a", a.GossipAddr(), announced)
 			stranger.Send(a.o.ID, Calls, testKind, nil)
 			attunetest.Eventually(t, c.name+": both log why", func() bool { return said(logs, c.there) && said(own, c.own) })
 			stranger.Close()

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/attunekv/attune/cluster/members"
 )
 
 // Members that restart without data and with an edited Join look like strangers, and may found a second cluster. One
@@ -19,12 +21,12 @@ var errSplit = errors.New("most of that cluster has the names and addresses of m
 func (d *discovery) isSplit(nodes []*memberlist.Node) bool {
 	var alive, namesakes int
 	for _, n := range nodes {
-		info, err := parseMeta(n.Meta)
+		info, err := members.ParseMeta(n.Meta)
 		if err != nil || n.State != memberlist.StateAlive {
 			continue
 		}
 		alive++
-		if d.replacesMember(n.Name, n.Address(), info) && !d.members.leftForGood(n.Name) {
+		if d.replacesMember(n.Name, n.Address(), info) && !d.members.LeftForGood(n.Name) {
 			namesakes++
 		}
 	}
@@ -36,7 +38,7 @@ func foundSplit(err error) bool { return strings.Contains(fmt.Sprint(err), errSp
 
 // answerSplit records the sender of a knock forSplit, and knocks back, so that it records this controller.
 func (d *discovery) answerSplit(k knock) {
-	if foreign(k.sender.cluster, d.self.hash.Load()) {
+	if members.Foreign(k.sender.Cluster, d.self.hash.Load()) {
 		d.stranger.noteMeeting(k.name, k.gossip)
 		d.contact(k.gossip, forKnock)
 	}

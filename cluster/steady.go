@@ -1,6 +1,10 @@
 package cluster
 
-import "time"
+import (
+	"time"
+
+	"github.com/attunekv/attune/cluster/members"
+)
 
 // Steady returns for how long no member of p has failed, left or returned, as seen here. It is 0 while one is starting.
 func (p *Port) Steady() time.Duration {
@@ -9,9 +13,9 @@ func (p *Port) Steady() time.Duration {
 		if m.Alive && m.Cluster == 0 {
 			return 0
 		}
-		steady = min(steady, time.Since(m.Died), time.Since(p.cluster.members.aliveSince(p.controller(m.ID))))
+		steady = min(steady, time.Since(m.Died), time.Since(p.cluster.members.AliveSince(p.controller(m.ID))))
 		if d, left := p.left.Load(m.ID); left {
-			steady = min(steady, time.Since(d.(departure).at))
+			steady = min(steady, time.Since(d.(members.Departure).At))
 		}
 	}
 	return steady

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/attunekv/attune/cluster/members"
 )
 
 // Two clusters are never merged. If they keep meeting, one has an address of the other to join, or searches for one of
@@ -42,14 +44,14 @@ func (s *stranger) noteMeeting(name, gossip string) {
 
 // meetStranger records a controller of another cluster. A wrong address in its settings must not stop this cluster, so
 // it is rightful only if this one has just been founded, and has no other member.
-func (d *discovery) meetStranger(name, gossip string, info meta) {
-	peers := d.members.countAlive()
+func (d *discovery) meetStranger(name, gossip string, info members.Meta) {
+	peers := d.members.CountAlive()
 	s := &d.stranger
 	s.noteMeeting(name, gossip)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	isNew := s.founded && peers == 0 && time.Since(d.self.opened) < soughtWithin
-	if isNew && info.expect > 1 {
+	if isNew && info.Expect > 1 {
 		s.rightful = true
 	}
 }
@@ -64,7 +66,7 @@ func (c *Cluster) contactSuccessor(id uint64) {
 // contactNamesake knocks at a controller without a goal that has the name and the address of a member. It answers the
 // probes of gossip, so no search would begin.
 func (d *discovery) contactNamesake(n *memberlist.Node) {
-	if m, _ := d.members.find(d.members.idOf(n.Name)); m.Gossip == n.Address() {
+	if m, _ := d.members.Find(d.members.IDOf(n.Name)); m.Gossip == n.Address() {
 		d.contact(m.Gossip, d.seeds.reasonAt(m.Gossip))
 	}
 }
@@ -72,16 +74,16 @@ func (d *discovery) contactNamesake(n *memberlist.Node) {
 // noteSuccessor marks a member as failed if a new controller of another cluster runs under its name and at its address.
 // That one answers the probes of gossip, which would therefore never notice the failure. The arguments must come from the
 // controller itself, as a rumour may be older than the member.
-func (d *discovery) noteSuccessor(name, gossip string, info meta) {
+func (d *discovery) noteSuccessor(name, gossip string, info members.Meta) {
 	if d.replacesMember(name, gossip, info) {
-		d.members.markDead(name)
+		d.members.MarkDead(name)
 	}
 }
 
 // replacesMember reports whether a new controller of another cluster has the name and the address of a member.
-func (d *discovery) replacesMember(name, gossip string, info meta) bool {
-	m, _ := d.members.find(d.members.idOf(name))
-	return foreign(info.cluster, d.self.hash.Load()) && m.Gossip == gossip && m.ID != info.id
+func (d *discovery) replacesMember(name, gossip string, info members.Meta) bool {
+	m, _ := d.members.Find(d.members.IDOf(name))
+	return members.Foreign(info.Cluster, d.self.hash.Load()) && m.Gossip == gossip && m.ID != info.ID
 }
 
 // OtherCluster names a controller of another cluster that this one has lately met, or returns "". second reports that
@@ -91,7 +93,7 @@ func (c *Cluster) OtherCluster() (controller string, second bool) {
 	s.mu.Lock()
 	name, gossip, met, rightful := s.name, s.gossip, s.met, s.rightful
 	s.mu.Unlock()
-	hasJoined := func(m Member) bool { return m.Name == name && m.Gossip == gossip && m.Alive }
+	hasJoined := func(m members.Member) bool { return m.Name == name && m.Gossip == gossip && m.Alive }
 	if time.Since(met) > strangerFor || slices.ContainsFunc(c.Members(), hasJoined) {
 		return "", false
 	}

@@ -26,7 +26,7 @@ func hashJoin(join []string) uint64 {
 // soughtJoin returns the hash by which the successor of a member knows that a knock means it. It returns 0 if that Join
 // leads to this controller: a successor then needs no knock, and the same text may name another service elsewhere.
 func (d *discovery) soughtJoin(name string) uint64 {
-	join := d.members.joinOf(name)
+	join := d.members.JoinOf(name)
 	if join == d.self.joinHash && d.seeds.leadHere.Load() {
 		return 0
 	}
@@ -43,7 +43,7 @@ type doubt struct {
 // noteDoubt reports a knock that has not meant this controller, if it is a [doubt].
 func (d *discovery) noteDoubt(k knock) {
 	isNamesake := k.soughtName == d.self.o.Name
-	sameHeading := k.sender.heading() == d.self.heading()
+	sameHeading := k.sender.Heading() == d.self.heading()
 	fromSeed := d.seeds.reasonAt(k.gossip) != forMember
 	if !isNamesake || sameHeading || fromSeed {
 		return

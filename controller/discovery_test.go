@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/access/tlsfiles"
@@ -293,7 +293,7 @@ func TestDiscoveryOfOneKeepsTheFlushPrefixes(t *testing.T) {
 
 func TestDiscoveryTakesPortsOfEarlierReleasesToFlushAll(t *testing.T) {
 	var list serverList
-	list.addMember(&cluster.Member{Listen: "10.0.0.1:8000"})
+	list.addMember(&members.Member{Listen: "10.0.0.1:8000"})
 	if len(list.of(portKind{})) != 1 || len(list.of(portKind{scope: 1})) != 0 {
 		t.Errorf("%+v", list)
 	}

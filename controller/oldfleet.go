@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/controller/warmfrom"
 	"github.com/attunekv/attune/internal/resource/sleep"
 )
@@ -85,7 +86,7 @@ func (n *Node) useOldFleet(ctx context.Context, spec string) error {
 	if old != nil {
 		old.Announce()
 	} else if c := n.env.Cluster.Load(); c != nil {
-		c.SetMove(cluster.Move{})
+		c.SetMove(members.Move{})
 	}
 	return nil
 }
@@ -105,9 +106,9 @@ func (n *Node) followMovesOfPeers(c *cluster.Cluster, changed <-chan struct{}) {
 // peer counts only if this controller may be the one that is cut off, so that a dead one does not block a namespace.
 func (n *Node) noteMovesOfPeers(c *cluster.Cluster) (changed <-chan struct{}) {
 	changed = c.NextChange()
-	var all []cluster.Move
+	var all []members.Move
 	for _, m := range c.Members() {
-		if m.Self || m.Left || m.Move == (cluster.Move{}) || slices.Contains(all, m.Move) {
+		if m.Self || m.Left || m.Move == (members.Move{}) || slices.Contains(all, m.Move) {
 			continue
 		}
 		if m.Alive || n.isInMinority() {

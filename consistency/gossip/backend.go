@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/gossip/owner"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
@@ -26,13 +26,13 @@ func (e *Engine) backfill() {
 }
 
 // sources is [repair.Arrival.Sources]. With shards, a controller that is ready may still be copying this one.
-func (e *Engine) sources() (ready []cluster.Member) {
+func (e *Engine) sources() (ready []members.Member) {
 	if !e.sharded() {
 		return e.others()
 	}
 	for _, p := range e.core.Status().Peers {
 		if p.Ready {
-			ready = append(ready, cluster.Member{Name: p.Name, ID: p.ID})
+			ready = append(ready, members.Member{Name: p.Name, ID: p.ID})
 		}
 	}
 	return ready
@@ -109,7 +109,7 @@ func (e *Engine) peek(ctx context.Context, op *attune.Op, bump bool) (attune.Ite
 func absent(it attune.Item) attune.Item { return attune.Item{Version: it.Version, Expires: 1} }
 
 // census is [repair.Peers].
-func (e *Engine) census() (live []cluster.Member, absent int) {
+func (e *Engine) census() (live []members.Member, absent int) {
 	now := e.listing()
 	absent = e.Roster().AbsentHolders(now, e.core.Expelled)
 	if e.mayHaveUnknownPeers() {

@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/ordered/machine"
 	"github.com/attunekv/attune/internal/resource/sleep"
@@ -49,7 +50,7 @@ func (e *Engine) join() {
 // mayStartOver reports whether a member without a leader should give its cluster up. No peer may depend on it, and
 // none may be merely out of reach, as that one could still lead.
 func (e *Engine) mayStartOver() bool {
-	unreachable := func(m cluster.Member) bool { return !m.Alive && !m.Left }
+	unreachable := func(m members.Member) bool { return !m.Alive && !m.Left }
 	if e.hasServed() || e.sharded() || e.o.DataDir != "" || slices.ContainsFunc(e.cluster.Members(), unreachable) {
 		return false
 	}
@@ -61,7 +62,7 @@ func (e *Engine) mayStartOver() bool {
 func (e *Engine) resumeBootstrap(c *group.Core) error {
 	other := c.StrandedBy()
 	name := e.machine.State.Members[other]
-	restarted := other != 0 && slices.ContainsFunc(e.cluster.Members(), func(m cluster.Member) bool {
+	restarted := other != 0 && slices.ContainsFunc(e.cluster.Members(), func(m members.Member) bool {
 		return m.Name == name && m.ID != other && m.Alive
 	})
 	if !restarted {

@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/internal/report/loss"
 )
@@ -123,7 +123,7 @@ func (e *Engine) hasUnfinishedPeer() bool {
 		peer, _ := e.cluster.Member(m.ID)
 		return !m.Voter && !peer.Left
 	}
-	unadmitted := func(m cluster.Member) bool { return m.Cluster == 0 && !m.Left }
+	unadmitted := func(m members.Member) bool { return m.Cluster == 0 && !m.Left }
 	return slices.ContainsFunc(e.cluster.Members(), unadmitted) || slices.ContainsFunc(e.currentMembers(), unfinished)
 }
 

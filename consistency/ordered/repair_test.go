@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/report/failure"
@@ -154,17 +155,17 @@ func TestReadRepairEndsAtTheDeadline(t *testing.T) {
 // them, and would send a part as if it were complete.
 func TestValuesAreCopiedFromCompleteReplicas(t *testing.T) {
 	t.Parallel()
-	member := func(name string, ready bool) cluster.Member {
-		return cluster.Member{Name: name, Alive: true, Cluster: 1, Ready: ready}
+	member := func(name string, ready bool) members.Member {
+		return members.Member{Name: name, Alive: true, Cluster: 1, Ready: ready}
 	}
-	names := func(all []cluster.Member) (s string) {
+	names := func(all []members.Member) (s string) {
 		for _, m := range all {
 			s += m.Name
 		}
 		return s
 	}
-	all := []cluster.Member{member("a", false), member("b", true), member("c", true), member("d", false)}
-	all = append(all, cluster.Member{Name: "e", Alive: true, Cluster: 1, Self: true}, cluster.Member{Name: "f", Cluster: 1}, cluster.Member{Name: "g", Alive: true})
+	all := []members.Member{member("a", false), member("b", true), member("c", true), member("d", false)}
+	all = append(all, members.Member{Name: "e", Alive: true, Cluster: 1, Self: true}, members.Member{Name: "f", Cluster: 1}, members.Member{Name: "g", Alive: true})
 	for leader, want := range map[string][2]string{"": {"bc", "ad"}, "c": {"cb", "ad"}, "d": {"dbc", "a"}, "x": {"bc", "ad"}} {
 		if whole, others := splitPeers(all, leader); names(whole) != want[0] || names(others) != want[1] {
 			t.Errorf("%q leads: %q and %q, want %q", leader, names(whole), names(others), want)

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/ordered/group"
 )
 
@@ -44,7 +45,7 @@ func (e *Engine) updateProof() {
 }
 
 // provesRestart reports whether the member with an id has certainly ended, given the live controller that has its name.
-func (e *Engine) provesRestart(id uint64, successor cluster.Member) bool {
+func (e *Engine) provesRestart(id uint64, successor members.Member) bool {
 	// A successor that serves has found a leader. With shards, that says nothing about this group.
 	groupGoesOn := successor.Ready && !e.cluster.Cluster().Sharded()
 	return !groupGoesOn && e.cluster.Cluster().HasRestarted(e.ctx, id, successor)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/internal/resource/timeslice"
 	"github.com/attunekv/attune/internal/transport/wire"
@@ -32,7 +33,7 @@ type Backfiller struct {
 	cluster *cluster.Port
 	replica *replica.Replica
 	missing *values.Missing // of the replica
-	peers   func() []cluster.Member
+	peers   func() []members.Member
 	rate    *budget.Limiter
 	log     *zap.Logger
 	served  atomic.Uint64 // bytes of the keys and values that the backfills of peers have requested
@@ -62,7 +63,7 @@ type BackfillStatus struct {
 
 // NewBackfiller returns a Backfiller that serves the requests of peers at once; [Backfiller.Run] backfills the
 // local backend. rate limits the transfers.
-func NewBackfiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate *budget.Limiter, log *zap.Logger) *Backfiller {
+func NewBackfiller(c *cluster.Port, r *replica.Replica, peers func() []members.Member, rate *budget.Limiter, log *zap.Logger) *Backfiller {
 	f := &Backfiller{cluster: c, replica: r, missing: r.Missing, peers: peers, rate: rate, log: log, takeOvers: make(map[uint64]*takeOver)}
 	c.HandleCall(wire.CallProgress, f.serveProgress)
 	c.HandleStream(wire.StreamKeys, f.serveKeys)
@@ -99,7 +100,7 @@ func (f *Backfiller) setBlocked(ctx context.Context, why error) {
 }
 
 // pass fetches from m the values of a query that the index names and the local backend lacks.
-func (f *Backfiller) pass(ctx context.Context, m cluster.Member, q *query, hashes []attune.KeyHash) error {
+func (f *Backfiller) pass(ctx context.Context, m members.Member, q *query, hashes []attune.KeyHash) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	f.mu.Lock()
@@ -124,7 +125,7 @@ func (f *Backfiller) pass(ctx context.Context, m cluster.Member, q *query, hashe
 
 // fetchLacking does the work of pass. If most values are missing, it takes all of m's in one stream. Otherwise m lists
 // its keys, and is asked for the missing values among them.
-func (f *Backfiller) fetchLacking(ctx context.Context, m cluster.Member, q *query, hashes []attune.KeyHash) error {
+func (f *Backfiller) fetchLacking(ctx context.Context, m members.Member, q *query, hashes []attune.KeyHash) error {
 	if q.refills && len(hashes) == 0 && f.streamPays() {
 		err := f.refill(ctx, m, q)
 		if _, refused := errors.AsType[*cluster.RemoteError](err); !refused { // else m may still have some to send
@@ -151,7 +152,7 @@ func (f *Backfiller) streamPays() bool {
 }
 
 // refill receives all values of m, and keeps the missing ones.
-func (f *Backfiller) refill(ctx context.Context, m cluster.Member, q *query) error {
+func (f *Backfiller) refill(ctx context.Context, m members.Member, q *query) error {
 	stream, err := f.cluster.Stream(ctx, m.ID, q.stream, nil)
 	if err != nil {
 		return err
@@ -171,7 +172,7 @@ func (f *Backfiller) restartProgress() {
 	f.status.Looked = 0
 }
 
-func (f *Backfiller) noteProgress(from cluster.Member, looked, lacking int64) {
+func (f *Backfiller) noteProgress(from members.Member, looked, lacking int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.status.From = from.Name // another pass may have ended meanwhile
@@ -186,7 +187,7 @@ func (f *Backfiller) noteFetched(n int64) {
 }
 
 // fetchNamed requests the values of the keys of a query from m.
-func (f *Backfiller) fetchNamed(ctx context.Context, m cluster.Member, q *query) error {
+func (f *Backfiller) fetchNamed(ctx context.Context, m members.Member, q *query) error {
 	for keys := range slices.Chunk(q.keys, backfillBatch) {
 		ctx, cancel := context.WithTimeout(ctx, namedTimeout)
 		_, err := f.importMissing(ctx, m.ID, keys, q)
@@ -199,7 +200,7 @@ func (f *Backfiller) fetchNamed(ctx context.Context, m cluster.Member, q *query)
 }
 
 // fetchEverything copies all values of m.
-func (f *Backfiller) fetchEverything(ctx context.Context, m cluster.Member, q *query) error {
+func (f *Backfiller) fetchEverything(ctx context.Context, m members.Member, q *query) error {
 	n, err := f.importStream(ctx, m.ID, q.stream, nil, q)
 	if err == nil {
 		f.log.Info("fetched the values", zap.String("from", m.Name), zap.Int64("records", n))

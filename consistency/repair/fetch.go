@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/internal/report/failure"
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/wire"
@@ -54,7 +55,7 @@ type committer interface {
 }
 
 // Peers returns the other live members, best first, and the number of absent members that may have values.
-type Peers func() (live []cluster.Member, absent int)
+type Peers func() (live []members.Member, absent int)
 
 // Fetcher implements read repair: it fetches values from peers, and serves their requests for values.
 type Fetcher struct {

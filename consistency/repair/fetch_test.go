@@ -18,6 +18,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/kvadapter"
@@ -73,9 +74,9 @@ func peersOf(t testing.TB, newNode func() node, n int, mute ...int) []*peer {
 		seeds = []string{c.GossipAddr()}
 		all = append(all, &peer{node: newNode(), id: id, cluster: c, asked: make(chan struct{}, 1)})
 	}
-	others := func() (ms []cluster.Member) {
+	others := func() (ms []members.Member) {
 		for _, p := range all[1:] {
-			ms = append(ms, cluster.Member{ID: p.id})
+			ms = append(ms, members.Member{ID: p.id})
 		}
 		return ms
 	}
@@ -86,7 +87,7 @@ func peersOf(t testing.TB, newNode func() node, n int, mute ...int) []*peer {
 		}
 		if !silent {
 			t.Cleanup(p.Queue().Close)
-			p.fetcher = repair.NewFetcher(p.cluster.Port, p.Replica, func() ([]cluster.Member, int) { return others(), 0 }, p, false)
+			p.fetcher = repair.NewFetcher(p.cluster.Port, p.Replica, func() ([]members.Member, int) { return others(), 0 }, p, false)
 			p.filler = repair.NewBackfiller(p.cluster.Port, p.Replica, others, nil, zap.NewNop())
 		}
 		for _, o := range all {

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/kvadapter"
@@ -15,9 +15,9 @@ import (
 
 // joinedBy gives p a fetcher that knows only old when it begins to ask, and newcomer too from then on.
 func (p *peer) joinedBy(old, newcomer *peer) {
-	known := []cluster.Member{{ID: old.id}}
-	census := func() (live []cluster.Member, absent int) {
-		live, known = known, []cluster.Member{{ID: old.id}, {ID: newcomer.id}}
+	known := []members.Member{{ID: old.id}}
+	census := func() (live []members.Member, absent int) {
+		live, known = known, []members.Member{{ID: old.id}, {ID: newcomer.id}}
 		return live, 0
 	}
 	p.fetcher = repair.NewFetcher(p.cluster.Port, p.Replica, census, p, false)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/values"
 )
@@ -29,7 +29,7 @@ type round struct {
 	// hasty ends the round when a majority lacks the value, and the other peers are known to be slow.
 	hasty bool
 
-	peers   []cluster.Member // those that were live at the beginning
+	peers   []members.Member // those that were live at the beginning
 	value   []byte           // nil until a peer has sent it
 	tally   tally            // this member's own vote is unknown
 	began   time.Time
@@ -85,7 +85,7 @@ func (r *round) followUp(replies <-chan reply, done func()) {
 }
 
 // gather calls ask for the peers, each on a goroutine, and receives replies until the round or ctx ends.
-func (r *round) gather(ctx context.Context, unasked []cluster.Member, replies <-chan reply, ask func(id uint64)) {
+func (r *round) gather(ctx context.Context, unasked []members.Member, replies <-chan reply, ask func(id uint64)) {
 	var late <-chan time.Time
 	for len(unasked)+len(r.waiting) > 0 {
 		var next <-chan time.Time
@@ -172,8 +172,8 @@ func (r *round) timedOut() bool { return time.Since(r.began) >= r.f.timeout*9/10
 func (r *round) repeatsInTime(ctx context.Context) bool { return hasTime(ctx, 2*time.Since(r.began)) }
 
 // preferPeer moves the peer with an id to the front.
-func preferPeer(ms []cluster.Member, id uint64) {
-	if i := slices.IndexFunc(ms, func(m cluster.Member) bool { return m.ID == id }); i > 0 {
+func preferPeer(ms []members.Member, id uint64) {
+	if i := slices.IndexFunc(ms, func(m members.Member) bool { return m.ID == id }); i > 0 {
 		ms[0], ms[i] = ms[i], ms[0]
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/internal/resource/budget"
 	"github.com/attunekv/attune/replica/values"
 )
@@ -35,7 +35,7 @@ const (
 // query describes a search.
 type query struct {
 	scope   scope
-	sources []cluster.Member // they are asked in this order
+	sources []members.Member // they are asked in this order
 	rate    *budget.Limiter  // may be nil
 	keys    []attune.Key     // for the scope named
 	stream  byte             // for the scope everything, and if refills: see [Arrival.Stream]
@@ -44,7 +44,7 @@ type query struct {
 	// a server has returned without its records.
 	followed bool
 	// check returns an error if a peer must not be a source. It may be nil.
-	check func(context.Context, cluster.Member) error
+	check func(context.Context, members.Member) error
 
 	job *values.Job // ask begins one for each source
 }
@@ -52,7 +52,7 @@ type query struct {
 // outcome is the result of a search.
 type outcome struct {
 	complete bool             // no further source needs to be asked
-	answered []cluster.Member // these sources have sent what they have
+	answered []members.Member // these sources have sent what they have
 	failed   error            // of the others that were asked
 }
 
@@ -87,7 +87,7 @@ func (f *Backfiller) search(ctx context.Context, q query) (o outcome) {
 }
 
 // ask fetches the values of a query from one peer. hashes are those of the record, if they are few.
-func (f *Backfiller) ask(ctx context.Context, m cluster.Member, q *query, hashes []attune.KeyHash) error {
+func (f *Backfiller) ask(ctx context.Context, m members.Member, q *query, hashes []attune.KeyHash) error {
 	if q.check != nil {
 		if err := q.check(ctx, m); err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 )
 
 // ErrLeavingToo refuses the values of a peer, because the handover of this member may have ended before they arrived.
@@ -90,13 +91,13 @@ func (f *Backfiller) fetchFrom(ctx context.Context, from uint64, final bool) err
 	if err := f.missing.AwaitAudit(ctx); err != nil {
 		return err
 	}
-	source := cluster.Member{ID: from, Name: "a departing replica"}
+	source := members.Member{ID: from, Name: "a departing replica"}
 	for _, m := range f.cluster.Members() {
 		if m.ID == from {
 			source = m
 		}
 	}
-	q := query{scope: recorded, sources: []cluster.Member{source}, rate: f.rate}
+	q := query{scope: recorded, sources: []members.Member{source}, rate: f.rate}
 	if final && f.missing.Outlook().Partial {
 		q.scope = checked
 	}

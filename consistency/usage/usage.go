@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/internal/transport/wire"
 	"github.com/attunekv/attune/replica"
 )
@@ -75,7 +76,7 @@ func (x *Exchange) Run(ctx context.Context, informed func()) {
 }
 
 // peers returns the other live replicas.
-func (x *Exchange) peers() (peers []cluster.Member) {
+func (x *Exchange) peers() (peers []members.Member) {
 	for _, m := range x.port.Members() {
 		if m.Alive && !m.Self {
 			peers = append(peers, m)
@@ -106,7 +107,7 @@ func (x *Exchange) catchUp(ctx context.Context) {
 	fetching.Wait()
 }
 
-func (x *Exchange) catchUpWith(ctx context.Context, peer cluster.Member) {
+func (x *Exchange) catchUpWith(ctx context.Context, peer members.Member) {
 	for range attempts {
 		err := Fetch(ctx, x.port, x.replica, peer.ID)
 		if err == nil {

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/controller/config"
 )
 
@@ -19,7 +19,7 @@ func (a *Server) admitsWithoutToken(r *http.Request, access config.AdminAccess) 
 	if access != config.AdminForMembers {
 		return access == config.AdminForAll
 	}
-	var members []cluster.Member
+	var members []members.Member
 	if c := a.c.Cluster(); c != nil {
 		members = c.Members()
 	}
@@ -38,7 +38,7 @@ func (a *Server) listsKeys(next http.Handler) http.HandlerFunc {
 }
 
 // comesFromCluster reports whether a request comes from this machine, or from the machine of a member.
-func comesFromCluster(r *http.Request, members []cluster.Member) bool {
+func comesFromCluster(r *http.Request, listed []members.Member) bool {
 	from := ipOf(r.RemoteAddr)
 	if !from.IsValid() {
 		return false
@@ -47,7 +47,7 @@ func comesFromCluster(r *http.Request, members []cluster.Member) bool {
 	if from == loopbackSource || (own != nil && ipOf(own.String()) == from) {
 		return true
 	}
-	return slices.ContainsFunc(members, func(m cluster.Member) bool { return !m.ForGood && ipOf(m.Gossip) == from })
+	return slices.ContainsFunc(listed, func(m members.Member) bool { return !m.ForGood && ipOf(m.Gossip) == from })
 }
 
 // ipOf returns the IP address of ip:port in a form that can be compared, or the zero Addr.

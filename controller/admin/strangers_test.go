@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
 )
@@ -24,7 +24,7 @@ func requestFrom(remote, method, path string) *http.Request {
 }
 
 func TestMachinesOfTheCluster(t *testing.T) {
-	members := []cluster.Member{{Gossip: "10.0.0.2:7946"}, {Gossip: "[fd00::3]:7946"}, {Gossip: "10.0.0.4:7946", ForGood: true}, {}}
+	members := []members.Member{{Gossip: "10.0.0.2:7946"}, {Gossip: "[fd00::3]:7946"}, {Gossip: "10.0.0.4:7946", ForGood: true}, {}}
 	for remote, want := range map[string]bool{
 		"10.0.0.1:5": true, "127.0.0.1:5": true, "10.0.0.2:5": true, "[::ffff:10.0.0.2]:5": true, "[fd00::3%eth0]:5": true,
 		"10.0.0.4:5": false, "10.0.0.22:5": false, "@": false,

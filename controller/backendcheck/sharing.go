@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/resource/sleep"
 	"github.com/attunekv/attune/internal/transport/wire"
@@ -227,7 +228,7 @@ func (s *Sharing) check(ctx context.Context, c *cluster.Cluster, self string, co
 }
 
 // dueLocked brings the peers in line with the members, and returns those that are to be probed now.
-func (b *backend) dueLocked(members []cluster.Member) (due []cluster.Member, entries []*peer) {
+func (b *backend) dueLocked(members []members.Member) (due []members.Member, entries []*peer) {
 	for _, m := range members {
 		p := b.peers[m.Name]
 		same := p != nil && (p.id == m.ID || p.id == 0)
@@ -250,7 +251,7 @@ func (b *backend) dueLocked(members []cluster.Member) (due []cluster.Member, ent
 
 // hasSeenLocked reports whether each name is that of this controller, of a peer that it has seen alive, or of one that has
 // left. A count would not do, as a former member could stand in for an unseen one.
-func (b *backend) hasSeenLocked(names []string, members []cluster.Member) bool {
+func (b *backend) hasSeenLocked(names []string, members []members.Member) bool {
 	exempt := make(map[string]bool)
 	for _, m := range members {
 		exempt[m.Name] = m.Self || m.Left

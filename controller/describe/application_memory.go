@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/internal/resource/sleep"
@@ -52,7 +52,7 @@ func (d *Describer) MeasureApplications() {
 }
 
 // measureMemory asks members for the memory of those applications that have a namespace. It returns nil unless each shard has answered.
-func (d *Describer) measureMemory(ctx context.Context, members []cluster.Member, applications []string) map[string]int64 {
+func (d *Describer) measureMemory(ctx context.Context, members []members.Member, applications []string) map[string]int64 {
 	names := slices.DeleteFunc(slices.Clone(applications), func(name string) bool {
 		_, err := namespace.Parse(name)
 		return err != nil
@@ -81,6 +81,6 @@ func (d *Describer) measureMemory(ctx context.Context, members []cluster.Member,
 }
 
 // withoutSilent returns the members that have responded.
-func withoutSilent(members []cluster.Member, responses map[uint64]*status.Response) []cluster.Member {
-	return slices.DeleteFunc(slices.Clone(members), func(m cluster.Member) bool { return responses[m.ID].Err != nil })
+func withoutSilent(listed []members.Member, responses map[uint64]*status.Response) []members.Member {
+	return slices.DeleteFunc(slices.Clone(listed), func(m members.Member) bool { return responses[m.ID].Err != nil })
 }

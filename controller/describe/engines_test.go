@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/report/status"
 )
@@ -67,7 +67,7 @@ func TestMemberIsComparedOverAllSharedShards(t *testing.T) {
 		e.addGossip(consistency.GossipStatus{Peers: []consistency.PeerStatus{p}})
 	}
 	for name, want := range map[string]string{"n2": "[differs 5 0 1s]", "n3": "[outside - - -]"} {
-		m := e.member(cluster.Member{Name: name, ID: 7, Alive: true})
+		m := e.member(members.Member{Name: name, ID: 7, Alive: true})
 		if got := fmt.Sprint(m.Comparison.Columns()); got != want {
 			t.Errorf("%s: %s, want %s", name, got, want)
 		}

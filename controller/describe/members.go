@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/report/status"
 )
 
 // members describes those that membership gossip lists, and those that only the roster or the Raft group still counts.
-func (e *engines) members(listed []cluster.Member) (all []status.Member) {
+func (e *engines) members(listed []members.Member) (all []status.Member) {
 	for _, m := range listed {
 		all = append(all, e.member(m))
 	}
@@ -25,7 +25,7 @@ func (e *engines) members(listed []cluster.Member) (all []status.Member) {
 	return all
 }
 
-func (e *engines) member(m cluster.Member) status.Member {
+func (e *engines) member(m members.Member) status.Member {
 	info := status.Member{Name: m.Name, State: stateOf(m), Listen: m.Listen, ListenAlso: m.ListenAlso, Admin: m.Admin, Version: m.Release, Protocol: m.Protocol}
 	info.Stalled = info.State == status.Failed && m.DiskSlow
 	if e.gossip != nil {
@@ -46,7 +46,7 @@ func (e *engines) member(m cluster.Member) status.Member {
 }
 
 // comparison compares the replicas that a member has of the local shards that gossip.
-func (e *engines) comparison(m cluster.Member) status.Comparison {
+func (e *engines) comparison(m members.Member) status.Comparison {
 	if m.Self {
 		return status.Comparison{Copy: status.Self}
 	}
@@ -87,7 +87,7 @@ func (e *engines) withAbsent(all []status.Member) []status.Member {
 	return all
 }
 
-func stateOf(m cluster.Member) status.MemberState {
+func stateOf(m members.Member) status.MemberState {
 	switch {
 	case m.Alive && m.Ready:
 		return status.Ready

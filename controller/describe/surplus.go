@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/report/status"
 )
@@ -58,7 +58,7 @@ func (d *Describer) joinedBeside(name string, expect int) bool {
 }
 
 // largestExpect returns the size that the cluster should have. While it grows or shrinks, only some members announce its larger size.
-func (d *Describer) largestExpect(listed []cluster.Member) int {
+func (d *Describer) largestExpect(listed []members.Member) int {
 	expect := d.Env.InUse().Expect
 	for _, m := range listed {
 		if !m.ForGood {

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 )
 
 // HandleJSON registers the handler of calls whose request and response are JSON.
@@ -28,7 +29,7 @@ func HandleJSON[Q, A any](c *cluster.Cluster, kind byte, fn func(context.Context
 
 // CallAll makes a JSON call to all members concurrently; fn is the local handler. It returns the responses by member
 // id, and the joined errors of the members that failed, each with the member's name.
-func CallAll[Q, A any](ctx context.Context, c *cluster.Cluster, members []cluster.Member, kind byte, fn func(context.Context, Q) (A, error), request Q) (map[uint64]A, error) {
+func CallAll[Q, A any](ctx context.Context, c *cluster.Cluster, members []members.Member, kind byte, fn func(context.Context, Q) (A, error), request Q) (map[uint64]A, error) {
 	body, err := json.Marshal(request)
 	if err != nil {
 		return nil, err
@@ -61,6 +62,6 @@ func CallAll[Q, A any](ctx context.Context, c *cluster.Cluster, members []cluste
 }
 
 // LiveMembers returns the controllers that are alive and were admitted, this one included.
-func LiveMembers(c *cluster.Cluster) []cluster.Member {
-	return slices.DeleteFunc(c.Members(), func(m cluster.Member) bool { return !m.Alive || m.Cluster == 0 })
+func LiveMembers(c *cluster.Cluster) []members.Member {
+	return slices.DeleteFunc(c.Members(), func(m members.Member) bool { return !m.Alive || m.Cluster == 0 })
 }

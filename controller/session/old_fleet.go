@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/controller/warmfrom"
 	"github.com/attunekv/attune/internal/servers/oldfleet"
 	"github.com/attunekv/attune/protocol"
@@ -13,7 +13,7 @@ import (
 // moves is what the sessions of a controller know of warm-from.
 type moves struct {
 	own     atomic.Pointer[warmfrom.Fleet] // nil without warm-from
-	ofPeers atomic.Pointer[[]cluster.Move] // nil unless a peer passes commands
+	ofPeers atomic.Pointer[[]members.Move] // nil unless a peer passes commands
 }
 
 // moveView is a session's copy of moves. It changes only while no command of the session is in the cluster.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/keylog"
@@ -45,7 +45,7 @@ func (sh *Shared) UseObservers(m *top.Monitor, l *keylog.Log) { sh.monitor, sh.k
 func (sh *Shared) UseOldFleet(old *warmfrom.Fleet) { sh.moves.own.Store(old) }
 
 // SetMovesOfPeers names the moves for which peers pass commands. Sessions refuse those that they do not pass themselves.
-func (sh *Shared) SetMovesOfPeers(all []cluster.Move) {
+func (sh *Shared) SetMovesOfPeers(all []members.Move) {
 	if len(all) == 0 {
 		sh.moves.ofPeers.Store(nil)
 	} else {

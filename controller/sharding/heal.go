@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/shard"
@@ -123,9 +123,9 @@ func hasOrderedKeys(m *placement.Map) bool {
 // allRun reports whether a controller runs under each name in the map and in the metadata group. An absent one may have
 // a newer map, and could not return to the new cluster with its data.
 func (pl *planner) allRun(m *placement.Map) bool {
-	members := pl.c.Members()
+	listed := pl.c.Members()
 	runs := func(name string) bool {
-		return slices.ContainsFunc(members, func(m cluster.Member) bool { return m.Name == name && m.Alive })
+		return slices.ContainsFunc(listed, func(m members.Member) bool { return m.Name == name && m.Alive })
 	}
 	for _, holder := range m.Controllers() {
 		if !runs(holder.Name) {

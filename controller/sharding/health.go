@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/shard"
 )
@@ -120,8 +121,8 @@ func (mgr *Manager) withKeyspaces(shardMap *placement.Map, err error) error {
 	return fmt.Errorf("keyspaces %s fail: %w", strings.Join(names, ", "), err)
 }
 
-func (mgr *Manager) membersByID() map[uint64]cluster.Member {
-	members := make(map[uint64]cluster.Member)
+func (mgr *Manager) membersByID() map[uint64]members.Member {
+	members := make(map[uint64]members.Member)
 	for _, m := range mgr.c.Members() {
 		members[m.ID] = m
 	}
@@ -130,12 +131,12 @@ func (mgr *Manager) membersByID() map[uint64]cluster.Member {
 
 // reaches reports whether m is a peer that responds. Alive alone is not enough: on a controller that is cut off, gossip
 // slows down its probes.
-func (mgr *Manager) reaches(m cluster.Member) bool {
+func (mgr *Manager) reaches(m members.Member) bool {
 	return m.Alive && !m.Self && mgr.c.Silence(m.ID) < cluster.LongSilence
 }
 
 // reachShard returns why the commands for a shard fail here, or nil. It uses only local knowledge, and asks no peer.
-func (mgr *Manager) reachShard(shardMap *placement.Map, number int, members map[uint64]cluster.Member) error {
+func (mgr *Manager) reachShard(shardMap *placement.Map, number int, members map[uint64]members.Member) error {
 	if sh := mgr.table().Here(number); sh != nil {
 		return sh.Engine.Health()
 	}

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
@@ -29,7 +29,7 @@ const (
 // clientAddrs returns the addresses of the setting listen as clients write them. peer is the advertised peer address.
 func clientAddrs(listen []string, peer string) (addrs []string) {
 	for _, at := range listen {
-		addrs = append(addrs, cluster.Reachable(config.ListenAddress(at).Target(), peer))
+		addrs = append(addrs, members.Reachable(config.ListenAddress(at).Target(), peer))
 	}
 	return addrs
 }

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/report/health"
@@ -124,12 +124,12 @@ func (set *Set) requestRooms(due status.Sections, requests *sync.WaitGroup) {
 }
 
 // roomPeersLocked returns the peers whose rooms are needed.
-func (set *Set) roomPeersLocked() []cluster.Member {
+func (set *Set) roomPeersLocked() []members.Member {
 	c, needed := set.env.Cluster.Load(), len(set.rooms.lasting) > 0 || set.rooms.ownDown || set.rooms.bounded
 	if c == nil || !needed {
 		return nil
 	}
-	return slices.DeleteFunc(c.Members(), func(m cluster.Member) bool { return m.Self || m.Left || m.Cluster == 0 })
+	return slices.DeleteFunc(c.Members(), func(m members.Member) bool { return m.Self || m.Left || m.Cluster == 0 })
 }
 
 // requestRoom asks one peer, and records the result.

@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/report/loss"
@@ -96,7 +96,7 @@ func (pl *planner) recoverMeta(ctx context.Context) (done []string, err error) {
 
 // metaSurvivor returns the live members, and the one with the most complete metadata group. survivor is 0 if that
 // group may have a quorum.
-func (pl *planner) metaSurvivor(ctx context.Context) (members []cluster.Member, survivor uint64, err error) {
+func (pl *planner) metaSurvivor(ctx context.Context) (members []members.Member, survivor uint64, err error) {
 	members = peers.LiveMembers(pl.c)
 	responses := pl.own.AskAll(ctx, pl.c, members, status.Request{Sections: status.WithReport})
 	replicas := make(map[uint64]status.ReplicaReport)
@@ -115,7 +115,7 @@ func (pl *planner) metaSurvivor(ctx context.Context) (members []cluster.Member, 
 }
 
 // continueWith makes members a new cluster, which has the metadata group of survivor.
-func (pl *planner) continueWith(ctx context.Context, members []cluster.Member, survivor uint64) error {
+func (pl *planner) continueWith(ctx context.Context, members []members.Member, survivor uint64) error {
 	request := renaming{Survivor: survivor}
 	rand.Read(request.Cluster[:]) // it never fails
 	if _, err := peers.CallAll(ctx, pl.c, members, wire.CallRename, pl.serveRename, request); err != nil {

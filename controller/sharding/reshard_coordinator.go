@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/peers"
@@ -156,7 +157,7 @@ func (r *resharder) prepare(ctx context.Context, old *shard.Shard, shards, repli
 	a := &attempt{ID: rand.Uint64() | 1, Level: old.Level, Admission: old.Leaver.Admission(), Founded: r.c.WallClock().UnixMilli()}
 	a.Admission.Gen++ // an adopted replica lists the records of all shards, and must not take them for its orphans
 	for _, m := range peers.LiveMembers(r.c) {
-		a.Members = append(a.Members, cluster.Member{Name: m.Name, ID: m.ID})
+		a.Members = append(a.Members, members.Member{Name: m.Name, ID: m.ID})
 	}
 	if shards > 1 {
 		replicas = max(replicas, min(replicasDuringCopy, len(a.Members)))
@@ -249,7 +250,7 @@ func (r *resharder) awaitMap(p *participation) error {
 	for began := time.Now(); sleep.For(p.ctx, reconcileEvery); {
 		all, _ := r.callStep(p.ctx, p.Members, stepStatus, nil)
 		switch {
-		case !slices.ContainsFunc(p.Members, func(m cluster.Member) bool { return !all[m.ID].Ready }):
+		case !slices.ContainsFunc(p.Members, func(m members.Member) bool { return !all[m.ID].Ready }):
 			return nil
 		case time.Since(began) > copyTimeout:
 			return errors.New("the metadata group did not start: see the logs")

@@ -10,7 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/peers"
@@ -208,7 +208,7 @@ func (mgr *Manager) successors(number int) (serving map[uint64]status.ReplicaRep
 	mgr.mu.Lock() // wait until the reconcile that started the caller has published its map
 	assignments := mgr.table().Map.Shards[number-1].Assignments
 	mgr.mu.Unlock()
-	members := slices.DeleteFunc(peers.LiveMembers(mgr.c), func(m cluster.Member) bool {
+	members := slices.DeleteFunc(peers.LiveMembers(mgr.c), func(m members.Member) bool {
 		return !slices.ContainsFunc(assignments, func(s placement.Assignment) bool { return s.ID == m.ID })
 	})
 	reports := mgr.planner.reports(mgr.ctx, members)

@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/controller/peers"
@@ -104,14 +104,14 @@ func (mgr *Manager) itemsOf(shards []int) (items int) {
 
 // allStop reports whether the whole cluster is being stopped.
 func (mgr *Manager) allStop(reports map[uint64]status.Report) bool {
-	return !mgr.c.HasNewcomer() && !slices.ContainsFunc(mgr.c.Members(), func(m cluster.Member) bool {
+	return !mgr.c.HasNewcomer() && !slices.ContainsFunc(mgr.c.Members(), func(m members.Member) bool {
 		return m.Cluster == mgr.c.Hash() && !m.Left && !m.Self && !reports[m.ID].Stopping
 	})
 }
 
 // cannotMove returns why the replica of none of some shards can move to a peer, or nil.
 func (mgr *Manager) cannotMove(shards []int, reports map[uint64]status.Report) error {
-	stays := func(m cluster.Member) bool { return !m.Self && !reports[m.ID].Stopping }
+	stays := func(m members.Member) bool { return !m.Self && !reports[m.ID].Stopping }
 	if !slices.ContainsFunc(peers.LiveMembers(mgr.c), stays) && !mgr.c.HasNewcomer() {
 		return errors.New("no controller that stays can be reached")
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/top/curve"
 	"github.com/attunekv/attune/internal/transport/wire"
@@ -130,9 +131,9 @@ func (s *sampler) offerToPeers(ctx context.Context, d delivery) (r receipt, err 
 	}
 	ctx, cancel := context.WithTimeout(ctx, deliverTimeout)
 	defer cancel()
-	members := peers.LiveMembers(c)
-	slices.SortFunc(members, func(a, b cluster.Member) int { return cmp.Compare(a.Name, b.Name) })
-	for _, m := range members {
+	listed := peers.LiveMembers(c)
+	slices.SortFunc(listed, func(a, b members.Member) int { return cmp.Compare(a.Name, b.Name) })
+	for _, m := range listed {
 		if m.Name >= s.o.Name || r.Accepted {
 			break
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/top/curve"
 	"github.com/attunekv/attune/internal/transport/wire"
@@ -62,17 +63,17 @@ func (m *Monitor) ownPart(ctx context.Context, q question) (*part, error) {
 }
 
 // members returns the controllers that belong to the cluster, this one included, sorted by name.
-func (m *Monitor) members() []cluster.Member {
-	all := []cluster.Member{{Name: m.o.Name, Self: true, Alive: true}}
+func (m *Monitor) members() []members.Member {
+	all := []members.Member{{Name: m.o.Name, Self: true, Alive: true}}
 	if c := m.o.Cluster(); c != nil {
-		all = append(all, slices.DeleteFunc(c.Members(), func(p cluster.Member) bool { return p.Self || p.Left || p.Cluster == 0 })...)
+		all = append(all, slices.DeleteFunc(c.Members(), func(p members.Member) bool { return p.Self || p.Left || p.Cluster == 0 })...)
 	}
-	slices.SortStableFunc(all, func(a, b cluster.Member) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(all, func(a, b members.Member) int { return cmp.Compare(a.Name, b.Name) })
 	return all
 }
 
 // ask returns the part of a controller, or why there is none.
-func (m *Monitor) ask(ctx context.Context, member cluster.Member, q question) (p *part, missing string) {
+func (m *Monitor) ask(ctx context.Context, member members.Member, q question) (p *part, missing string) {
 	var err error
 	switch {
 	case member.Self:
@@ -97,22 +98,22 @@ func (m *Monitor) ask(ctx context.Context, member cluster.Member, q question) (p
 // A controller that does not take part is named in the report.
 // The only error is [ErrUnknownController].
 func (m *Monitor) Report(ctx context.Context, of string, rows int) (*Report, error) {
-	members := m.members()
-	if of != "" && !slices.ContainsFunc(members, func(p cluster.Member) bool { return p.Name == of }) {
+	listed := m.members()
+	if of != "" && !slices.ContainsFunc(listed, func(p members.Member) bool { return p.Name == of }) {
 		return nil, ErrUnknownController
 	}
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
-	parts, missing := make([]*part, len(members)), make([]string, len(members))
+	parts, missing := make([]*part, len(listed)), make([]string, len(listed))
 	var asking sync.WaitGroup
-	for i, member := range members {
+	for i, member := range listed {
 		asking.Go(func() { parts[i], missing[i] = m.ask(ctx, member, question{of}) })
 	}
 	asking.Wait()
 
 	now := time.Now().UTC()
 	var controllers []Controller
-	for i, member := range members {
+	for i, member := range listed {
 		if of == "" || member.Name == of {
 			controllers = append(controllers, Controller{printable(member.Name), missing[i], parts[i].itemsNote(now)})
 		}

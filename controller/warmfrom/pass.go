@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/internal/servers/oldfleet"
@@ -115,21 +115,21 @@ func (o *Fleet) Covers(key []byte) bool {
 func covers(move, port namespace.Prefix) bool { return move == "" || move == port }
 
 // announcement returns what peers have to know of this controller's move.
-func (o *Fleet) announcement() cluster.Move {
+func (o *Fleet) announcement() members.Move {
 	if !o.Passes() {
-		return cluster.Move{}
+		return members.Move{}
 	}
 	return o.move()
 }
 
 // move returns what a controller with this setting announces while it passes commands.
-func (o *Fleet) move() cluster.Move {
-	return cluster.Move{Layout: uint64(o.layout), Namespace: string(o.fleet.Namespace)}
+func (o *Fleet) move() members.Move {
+	return members.Move{Layout: uint64(o.layout), Namespace: string(o.fleet.Namespace)}
 }
 
 // Lacks reports whether this controller would serve a separate cache at a port, as a peer passes the commands of that port
 // and this controller has no such setting. o may be nil.
-func (o *Fleet) Lacks(peer cluster.Move, port namespace.Prefix) bool {
+func (o *Fleet) Lacks(peer members.Move, port namespace.Prefix) bool {
 	hasTakenOver := o != nil && uint64(o.layout) == peer.Layout && string(o.fleet.Namespace) == peer.Namespace // the peer will follow
 	return covers(namespace.Prefix(peer.Namespace), port) && !o.PassesPort(port) && !hasTakenOver
 }

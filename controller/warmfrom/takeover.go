@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/report/status"
 	"github.com/attunekv/attune/internal/servers/oldfleet"
@@ -95,7 +96,7 @@ func (o *Fleet) tell(ctx context.Context, do action, timeout time.Duration) ([]p
 		own, err := o.answer(ctx, q)
 		return []progress{own}, err
 	}
-	members := slices.DeleteFunc(c.Members(), func(m cluster.Member) bool { return m.Left || m.Cluster != c.Hash() })
+	members := slices.DeleteFunc(c.Members(), func(m members.Member) bool { return m.Left || m.Cluster != c.Hash() })
 	all, err := peers.CallAll(ctx, c, members, wire.CallOldFleet, o.answer, q)
 	return slices.Collect(maps.Values(all)), err
 }

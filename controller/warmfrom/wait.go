@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/access/namespace"
 	"github.com/attunekv/attune/internal/resource/sleep"
@@ -120,7 +120,7 @@ func (o *Fleet) Wait(reopen func() error) {
 // peerPasses reports whether a peer passes commands to the same servers.
 func (o *Fleet) peerPasses() bool {
 	c := o.env.Cluster.Load()
-	return c != nil && slices.ContainsFunc(c.Members(), func(m cluster.Member) bool { return m.Alive && m.Move == o.move() })
+	return c != nil && slices.ContainsFunc(c.Members(), func(m members.Member) bool { return m.Alive && m.Move == o.move() })
 }
 
 // serversHoldItems reports whether some old server holds an item. A response alone would not do: a server that has merely come up

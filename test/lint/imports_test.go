@@ -37,6 +37,7 @@ var apart = []struct {
 	from []string
 	to   string
 }{
+	{[]string{"cluster/members"}, "internal/transport/network"}, // it does no I/O
 	{[]string{"consistency/gossip"}, "consistency/ordered"},
 	{[]string{"consistency/ordered"}, "consistency/gossip"},
 	{[]string{"proxy/debt"}, "proxy/upstream"},

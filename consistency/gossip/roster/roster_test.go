@@ -9,21 +9,21 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 )
 
 // member is the controller a, whose peers are named by other letters.
 type member struct {
 	roster *Roster
 	view   *View
-	listed []cluster.Member
+	listed []members.Member
 	mono   time.Duration
 }
 
 // apply applies one event, and updates the view.
 func (a *member) apply(event, name string) {
-	a.listed = slices.DeleteFunc(a.listed, func(m cluster.Member) bool { return m.Name == name })
-	m := cluster.Member{Name: name, ID: uint64(name[0]), Cluster: 1}
+	a.listed = slices.DeleteFunc(a.listed, func(m members.Member) bool { return m.Name == name })
+	m := members.Member{Name: name, ID: uint64(name[0]), Cluster: 1}
 	number, _ := strconv.Atoi(name)
 	switch event {
 	case "upgrade": // from a release that saves no names
@@ -31,10 +31,10 @@ func (a *member) apply(event, name string) {
 		fallthrough
 	case "start": // with that expect
 		a.roster = New(a.view.Saved)
-		a.listed = []cluster.Member{{Name: "a", Self: true, Alive: true, Cluster: 1, Expect: number}}
+		a.listed = []members.Member{{Name: "a", Self: true, Alive: true, Cluster: 1, Expect: number}}
 	case "days":
 		a.mono += time.Duration(number) * 24 * time.Hour
-		a.listed = slices.DeleteFunc(a.listed, func(m cluster.Member) bool { return !m.Alive })
+		a.listed = slices.DeleteFunc(a.listed, func(m members.Member) bool { return !m.Alive })
 	case "repeated":
 		a.roster.AddStop(Stop{ID: m.ID, Name: name, Since: a.mono})
 	case "forget":
@@ -44,7 +44,7 @@ func (a *member) apply(event, name string) {
 		m.Left = m.Stopped || m.ForGood || event == "exits"
 		a.listed = append(a.listed, m)
 	}
-	unknown := func(uint64) (cluster.Member, bool) { return cluster.Member{}, false }
+	unknown := func(uint64) (members.Member, bool) { return members.Member{}, false }
 	a.view = a.roster.Update(Input{Listing: Listing{a.listed, 1}, Controller: unknown, Mono: a.mono})
 }
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/cluster/members"
 )
 
 const (
@@ -52,7 +52,7 @@ func (r *Roster) updateStops(in Input) {
 // isOver reports whether a stopped member has returned, was replaced, or need not be remembered any longer.
 func (r *Roster) isOver(s Stop, in Input) bool {
 	age := in.Mono - s.Since
-	if i := slices.IndexFunc(in.Members, func(m cluster.Member) bool { return m.ID == s.ID }); i >= 0 {
+	if i := slices.IndexFunc(in.Members, func(m members.Member) bool { return m.ID == s.ID }); i >= 0 {
 		controller, _ := in.Controller(s.ID)
 		left := in.Members[i].Left || controller.Left
 		failedSince := !left && in.Now.Sub(controller.Died) < age // the peer that repeats the stop has missed the return
@@ -61,6 +61,6 @@ func (r *Roster) isOver(s Stop, in Input) bool {
 	if r.sharded {
 		return true // the map has given the replica up
 	}
-	replaced := slices.ContainsFunc(in.Members, func(m cluster.Member) bool { return m.Name == s.Name })
+	replaced := slices.ContainsFunc(in.Members, func(m members.Member) bool { return m.Name == s.Name })
 	return replaced || age-stopKeptFor > in.TombstoneMaxAge
 }

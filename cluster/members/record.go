@@ -1,4 +1,4 @@
-package cluster
+package members
 
 import "time"
 
@@ -6,8 +6,8 @@ import "time"
 type record struct {
 	name   string
 	gossip string // ip:port
-	meta
-	reached    reached // that of meta
+	Meta
+	reached    Reached // that of Meta
 	alive      bool
 	aliveSince time.Time // start of the latest period in which it was alive
 	diedAt     time.Time // end of that period
@@ -15,7 +15,7 @@ type record struct {
 	heard      bool      // that announcement has arrived here
 	keepsData  bool      // by that announcement
 	forGood    bool      // by that announcement
-	brokenAt   time.Time // see [members.noteBroken]
+	brokenAt   time.Time // see [Table.NoteBroken]
 	formerLeft uint64    // the id of the last replaced instance that had announced its leaving
 }
 
@@ -34,10 +34,10 @@ func (r *record) leaves() bool {
 	return r.left() || r.leftAt.After(r.aliveSince) || time.Since(r.leftAt) < soonestFailure
 }
 
-// endpoint is the address at which a peer is dialed.
-type endpoint struct {
-	addr string // "" if unknown
-	tls  bool   // it accepts TLS
+// Endpoint is the address at which a peer is dialed.
+type Endpoint struct {
+	Addr string // "" if unknown
+	TLS  bool   // it accepts TLS
 }
 
 // former is an instance of a peer that the member table no longer lists.

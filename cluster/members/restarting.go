@@ -1,4 +1,4 @@
-package cluster
+package members
 
 import (
 	"cmp"
@@ -15,23 +15,23 @@ const (
 	suspectFor = 15 * time.Second
 )
 
-// mayBeRestarting returns the members that may soon return without data, the oldest first. rank is the number of other
+// MayBeRestarting returns the members that may soon return without data, the oldest first. rank is the number of other
 // live members whose names sort before that of this controller.
-func (m *members) mayBeRestarting() (absent []Member, rank int) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (t *Table) MayBeRestarting() (absent []Member, rank int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	var found []*record
-	for _, r := range m.byName {
+	for _, r := range t.byName {
 		switch {
 		case r.mayBeRestarting():
 			found = append(found, r)
-		case r.alive && r.name < m.self.Name:
+		case r.alive && r.name < t.self.Name:
 			rank++
 		}
 	}
 	slices.SortFunc(found, func(a, b *record) int { return cmp.Or(a.aliveSince.Compare(b.aliveSince), cmp.Compare(a.name, b.name)) })
 	for _, r := range found {
-		absent = append(absent, m.memberLocked(r))
+		absent = append(absent, t.memberLocked(r))
 	}
 	return absent, rank
 }
@@ -46,12 +46,12 @@ func (r *record) mayBeRestarting() bool {
 	return time.Since(r.diedAt) < recallFor
 }
 
-// noteBroken records that a connection to a member broke, or could not be made.
-func (m *members) noteBroken(id uint64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if r := m.byID[id]; r != nil {
+// NoteBroken records that a connection to a member broke, or could not be made.
+func (t *Table) NoteBroken(id uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if r := t.byID[id]; r != nil {
 		r.brokenAt = time.Now()
-		sleep.Wake(m.lost)
+		sleep.Wake(t.lost)
 	}
 }

@@ -1,4 +1,4 @@
-package cluster
+package members
 
 import (
 	"slices"
@@ -12,13 +12,13 @@ func TestListenersAreAppendedAsFarAsTheyFit(t *testing.T) {
 	all := slices.Repeat([]Listener{{Addr: "tls:cache1:8000", IP: "10.0.0.1", Scope: 7}}, 20)
 	counts := make(map[int]bool)
 	for length := range 220 {
-		m := meta{id: 1, peer: strings.Repeat("p", length), admin: strings.Repeat("a", length), join: uint64(length % 2)}
-		m.setListeners(all)
-		with := m.append(nil)
+		m := Meta{ID: 1, Peer: strings.Repeat("p", length), Admin: strings.Repeat("a", length), Join: uint64(length % 2)}
+		m.SetListeners(all)
+		with := m.Append(nil)
 		if len(with) > memberlist.MetaMaxSize {
 			t.Fatalf("%d bytes", len(with))
 		}
-		parsed, err := parseMeta(with)
+		parsed, err := ParseMeta(with)
 		got := parsed.listeners.decode()
 		if err != nil || parsed.listeners != m.listeners || !slices.Equal(got, all[:len(got)]) {
 			t.Fatalf("%+v became %+v, %v", m, parsed, err)

@@ -1,4 +1,4 @@
-package cluster
+package members
 
 import (
 	"time"
@@ -18,13 +18,13 @@ type Member struct {
 	Admin      string // address of the admin API
 	// AdminTLS reports whether Admin uses TLS.
 	AdminTLS bool
-	Cluster  uint64 // [Hash] of the cluster it belongs to, 0 for none
+	Cluster  uint64 // hash of the id of the cluster it belongs to, 0 for none
 	Kind     string
 	Expect   int
 	Alive    bool      // according to gossip, and not in a foreign cluster
-	Left     bool      // it left on purpose: see [Cluster.Leave]
-	Stopped  bool      // it has Left by [Port.Stop], and its announcement has arrived here
-	ForGood  bool      // it has Left after [Cluster.SetLeavingForGood], and its announcement has arrived here
+	Left     bool      // it left on purpose, and did not fail
+	Stopped  bool      // it has Left with its data, and its announcement has arrived here
+	ForGood  bool      // it has Left and does not return, and its announcement has arrived here
 	Unheard  bool      // it has Left, but only a peer has reported that. So it may have left for good
 	Died     time.Time // when its failure, or the leaving of its replica, was last reported here; zero if never
 	Self     bool
@@ -37,10 +37,10 @@ type Member struct {
 	Protocol protonum.Number
 
 	listeners listeners
-	undecided bool // see [identity.undecided]
+	undecided bool // see [Meta.Undecided]
 }
 
-// Listeners returns those of the member's [Options.Listeners] that fit into its announcement.
+// Listeners returns those of the member's listeners that fit into its announcement.
 func (m *Member) Listeners() []Listener { return m.listeners.decode() }
 
 // Undecided reports whether the member announces that it accepts peers of any kind.
@@ -50,20 +50,20 @@ func (m *Member) Undecided() bool { return m.undecided }
 // up than a Member.
 type Condition struct {
 	Alive, Ready bool
-	Zone         string // see [Cluster.SetZone]; empty if it announces none
+	Zone         string // its failure domain; empty if it announces none
 }
 
-func (m *meta) member(name string, at reached, alive, self bool) Member {
+func (m *Meta) member(name string, at Reached, alive, self bool) Member {
 	return Member{
-		Name: name, ID: m.id, Peer: m.peer, Listen: at.listen, ListenAlso: at.also, Admin: at.admin, AdminTLS: m.adminTLS, Cluster: m.cluster,
-		Kind: m.kind, Expect: int(m.expect), Alive: alive, Self: self, Ready: m.ready && alive, Servers: m.servers, Move: m.move, Release: m.release,
-		Protocol: m.protocol,
-		DiskFull: m.diskFull, DiskSlow: m.diskSlow, listeners: m.listeners, undecided: m.undecided,
+		Name: name, ID: m.ID, Peer: m.Peer, Listen: at.listen, ListenAlso: at.also, Admin: at.admin, AdminTLS: m.AdminTLS, Cluster: m.Cluster,
+		Kind: m.Kind, Expect: int(m.Expect), Alive: alive, Self: self, Ready: m.Ready && alive, Servers: m.Servers, Move: m.Move, Release: m.Release,
+		Protocol: m.Protocol,
+		DiskFull: m.DiskFull, DiskSlow: m.DiskSlow, listeners: m.listeners, undecided: m.Undecided,
 	}
 }
 
-// ownMember returns the Member of this controller, whose metadata is m. at is the result of [meta.reach].
-func (m *meta) ownMember(name, gossip string, at reached) Member {
+// OwnMember returns the Member of this controller, whose metadata is m. at is the result of [Meta.Reach].
+func (m *Meta) OwnMember(name, gossip string, at Reached) Member {
 	own := m.member(name, at, true, true)
 	own.Gossip = gossip
 	return own
