@@ -45,7 +45,7 @@ func checkKind(kind byte) {
 type frameHandler struct {
 	limit   int
 	fn      func(from uint64, body []byte)
-	borrows bool // see [Port.HandleBorrowed]
+	borrows bool // see [Bus.HandleBorrowed]
 }
 
 // accept serves the peer port until it is closed.
@@ -218,7 +218,7 @@ func (c *Cluster) read(conn *socket, h hello) error {
 			}
 		}
 		path.received()
-		to, from, size := c.Port, h.from, n
+		to, from, size := c.Bus, h.from, n
 		if kind == kindAddressed {
 			to, from, kind, n, err = c.readAddress(r, h.from, n)
 			if err != nil {

@@ -55,8 +55,8 @@ var ErrEnded = errors.New("the cluster has lost its leader for good")
 // Admission in response to a call of the given kind, or this controller is to bootstrap a cluster: then the Admission
 // is random and founded is true. The caller continues with [Cluster.SetCluster]. Enter returns the same errors as
 // [Cluster.AwaitBootstrap].
-func (p *Port) Enter(ctx context.Context, kind byte, request []byte) (a Admission, founded bool, err error) {
-	c := p.cluster
+func (bus *Bus) Enter(ctx context.Context, kind byte, request []byte) (a Admission, founded bool, err error) {
+	c := bus.cluster
 	defer c.bootstrap.refusal.Store(nil)
 	var logged time.Time
 	for {
@@ -69,7 +69,7 @@ func (p *Port) Enter(ctx context.Context, kind byte, request []byte) (a Admissio
 			rand.Read(b[:]) // it never fails
 			a, err = parseAdmission(b[:])
 		} else {
-			a, err = p.Ask(ctx, kind, request)
+			a, err = bus.Ask(ctx, kind, request)
 		}
 		if err == nil && !founded {
 			c.ExpectRename() // the cluster may just have been renamed, while gossip still has its former id
@@ -89,16 +89,16 @@ func (p *Port) Enter(ctx context.Context, kind byte, request []byte) (a Admissio
 }
 
 // Ask requests admission from the live members, ready ones first, until one answers.
-func (p *Port) Ask(ctx context.Context, kind byte, request []byte) (a Admission, err error) {
+func (bus *Bus) Ask(ctx context.Context, kind byte, request []byte) (a Admission, err error) {
 	err = errors.New("no member of a cluster can be reached")
 	for _, ready := range []bool{true, false} {
-		for _, m := range p.Members() {
+		for _, m := range bus.Members() {
 			if m.Self || !m.Alive || m.Cluster == 0 || m.Ready != ready {
 				continue
 			}
 			once, cancel := context.WithTimeout(ctx, askTimeout)
 			var answer []byte
-			answer, err = p.Call(once, m.ID, kind, append([]byte(nil), request...))
+			answer, err = bus.Call(once, m.ID, kind, append([]byte(nil), request...))
 			cancel()
 			if err == nil {
 				a, err = parseAdmission(answer)

@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// The copies that [Port.SendJoined] makes are reused once their frames are written. Under load they would otherwise be
+// The copies that [Bus.SendJoined] makes are reused once their frames are written. Under load they would otherwise be
 // most of a controller's garbage.
 
 // The sizes of reused buffers are the powers of two from 1<<leastBuffer to 1<<mostBuffer bytes.

@@ -18,7 +18,7 @@
 //	lifetime   the goroutines, and their shutdown       lifetime.go
 //	identity   this controller, and its peer checks     identity.go, kind.go, undecided.go, handshake.go, secure.go
 //	members    its peers, dead ones included            package members; membership.go, leave.go
-//	faults     injected faults of network and clock     fault.go, standing.go
+//	faults     injected faults of network and clock     fault.go, degradation.go
 //	conns      the connections that it reads            conns.go
 //	calls      its requests that wait for a response    call.go
 //	requests   the requests of its peers                call.go
@@ -33,7 +33,7 @@
 //	                                                    goal.go, knock.go, stranger.go, mismatch.go, release.go
 //
 // The Cluster itself accepts connections and reads their frames (accept.go), and hands each to the
-// [Port] of its shard (port.go), which has the handlers. admission.go joins a cluster or founds one.
+// [Bus] of its shard (bus.go), which has the handlers. admission.go joins a cluster or founds one.
 //
 // # Wire format
 //

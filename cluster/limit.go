@@ -56,7 +56,7 @@ func (w *warner) warn(peer, text string, fields ...zap.Field) {
 }
 
 // ExpectRename announces that all members are about to call [Cluster.ChangeCluster]. They do so at slightly different times,
-// so for some seconds the log reports no second cluster. [Port.Enter] calls it, too, for a rename that came just before.
+// so for some seconds the log reports no second cluster. [Bus.Enter] calls it, too, for a rename that came just before.
 func (c *Cluster) ExpectRename() { c.warnings.renamedAt.Store(new(time.Now())) }
 
 func (w *warner) error(peer, text string, fields ...zap.Field) {

@@ -24,7 +24,7 @@ type links struct {
 	faults  *faults
 	calls   *calls // a call fails when its frame is lost
 	stats   *[classes]classCounters
-	down    func(id uint64, class Class) // see [Port.OnDown]
+	down    func(id uint64, class Class) // see [Bus.OnDown]
 	foreign func(id uint64)              // is called if a controller of another cluster has the address of a peer
 
 	paths paths

@@ -1,9 +1,9 @@
 package cluster
 
-// The engine of a cluster with one shard has the Port of shard 0. When the cluster gets a map, that engine goes on as a replica
+// The engine of a cluster with one shard has the Bus of shard 0. When the cluster gets a map, that engine goes on as a replica
 // of shard 1: it is adopted. Its group keeps the ids that it has, which are those of the controllers.
 //
-// The controllers learn of the adoption at different times. So such a Port takes the frames of both shards all the time, and
+// The controllers learn of the adoption at different times. So such a Bus takes the frames of both shards all the time, and
 // only the address on what it sends changes.
 
 // Adopted stands for the incarnation of a replica that began as the only shard. Its [ReplicaID] is the id of its controller.
@@ -12,61 +12,61 @@ const Adopted = maxIncarnation + 1
 // adoptedShard is the number that the only shard gets.
 const adoptedShard = 1
 
-// OpenOnlyShard opens the Port for the engine of a cluster with one shard. [Port.SetReplicas] adopts it. The caller closes it.
-func (c *Cluster) OpenOnlyShard() (*Port, error) {
-	p := newPort(c, 0, 0)
-	p.callees[callLeave].Store(&callHandler{DefaultLimit, p.handleLeave})
-	return c.ports.add(p)
+// OpenOnlyShard opens the Bus for the engine of a cluster with one shard. [Bus.SetReplicas] adopts it. The caller closes it.
+func (c *Cluster) OpenOnlyShard() (*Bus, error) {
+	bus := newBus(c, 0, 0)
+	bus.callees[callLeave].Store(&callHandler{DefaultLimit, bus.handleLeave})
+	return c.buses.add(bus)
 }
 
-// IsAdopted reports whether the engine on p began as the only shard, and is a replica of shard 1 by now.
-func (p *Port) IsAdopted() bool { return p.shard == 0 && p.replicas.Load() != nil }
+// IsAdopted reports whether the engine on bus began as the only shard, and is a replica of shard 1 by now.
+func (bus *Bus) IsAdopted() bool { return bus.shard == 0 && bus.replicas.Load() != nil }
 
 // ownIncarnation returns the incarnation of the local replica. It is 0 if the replicas are named by their controllers, and all
 // controllers have one.
-func (p *Port) ownIncarnation() uint16 {
-	if p.IsAdopted() {
+func (bus *Bus) ownIncarnation() uint16 {
+	if bus.IsAdopted() {
 		return Adopted
 	}
-	return p.incarnation
+	return bus.incarnation
 }
 
 // incarnationOf returns the incarnation of a replica of the shard.
-func (p *Port) incarnationOf(replica uint64) uint16 {
+func (bus *Bus) incarnationOf(replica uint64) uint16 {
 	incarnation := IncarnationOf(replica)
 	if incarnation == 0 {
 		return Adopted
 	}
-	if p.Shard() == adoptedShard && (*p.replicas.Load())[replica] == Adopted { // the id of its controller is long
+	if bus.Shard() == adoptedShard && (*bus.replicas.Load())[replica] == Adopted { // the id of its controller is long
 		return Adopted
 	}
 	return incarnation
 }
 
-// forFrame returns the Port for a frame of a kind that was sent to p. Without an address, that is the Port of the Cluster,
+// forFrame returns the Bus for a frame of a kind that was sent to bus. Without an address, that is the Bus of the Cluster,
 // which passes the kinds of engines on to the only shard.
-func (p *Port) forFrame(kind byte) *Port {
-	if p != p.cluster.Port || kind < MinKind || kind >= MinOwnKind {
-		return p
+func (bus *Bus) forFrame(kind byte) *Bus {
+	if bus != bus.cluster.Bus || kind < MinKind || kind >= MinOwnKind {
+		return bus
 	}
-	if only := p.cluster.ports.all()[0]; only != nil {
+	if only := bus.cluster.buses.all()[0]; only != nil {
 		return only
 	}
-	return p
+	return bus
 }
 
 // forRequest is forFrame for calls and streams. An adopted replica takes none without an address, or it would admit a new
 // controller to a cluster with one shard.
-func (p *Port) forRequest(kind byte) *Port {
-	if only := p.forFrame(kind); !only.IsAdopted() {
+func (bus *Bus) forRequest(kind byte) *Bus {
+	if only := bus.forFrame(kind); !only.IsAdopted() {
 		return only
 	}
-	return p
+	return bus
 }
 
-// forAdopted returns the Port for what a replica in an incarnation sends to an adopted replica, or nil.
-func (c *Cluster) forAdopted(from uint16) *Port {
-	only := c.ports.all()[0]
+// forAdopted returns the Bus for what a replica in an incarnation sends to an adopted replica, or nil.
+func (c *Cluster) forAdopted(from uint16) *Bus {
+	only := c.buses.all()[0]
 	if only == nil || (from != Adopted && !only.IsAdopted()) { // it could not respond
 		return nil
 	}

@@ -36,21 +36,21 @@ func TestAdoptedReplicasKeepTheirIDs(t *testing.T) {
 				return true
 			})
 			senders := make(chan uint64, 1)
-			serve := func(p *Port, err error) *Port {
+			serve := func(bus *Bus, err error) *Bus {
 				if err != nil {
 					t.Fatal(err)
 				}
-				p.Handle(testKind, func(from uint64, _ []byte) { senders <- from })
-				p.HandleCall(testKind, func(context.Context, uint64, []byte) ([]byte, error) { return nil, nil })
-				return p
+				bus.Handle(testKind, func(from uint64, _ []byte) { senders <- from })
+				bus.HandleCall(testKind, func(context.Context, uint64, []byte) ([]byte, error) { return nil, nil })
+				return bus
 			}
-			reaches := func(p *Port, from, to uint64, calls bool) {
+			reaches := func(bus *Bus, from, to uint64, calls bool) {
 				t.Helper()
-				p.Send(to, Log, testKind, nil)
+				bus.Send(to, Log, testKind, nil)
 				if sender := receive(t, "a frame", senders); sender != from {
 					t.Errorf("a frame of %x came from %x", from, sender)
 				}
-				if _, err := p.Call(within(t), to, testKind, nil); (err == nil) != calls {
+				if _, err := bus.Call(within(t), to, testKind, nil); (err == nil) != calls {
 					t.Errorf("a call from %x to %x: %v", from, to, err)
 				}
 			}
@@ -66,13 +66,13 @@ func TestAdoptedReplicasKeepTheirIDs(t *testing.T) {
 			if err := b.Close(); err != nil {
 				t.Fatal(err)
 			}
-			b = serve(all[1].OpenPort(1, replicas))
-			c := serve(all[2].OpenPort(1, replicas))
+			b = serve(all[1].OpenBus(1, replicas))
+			c := serve(all[2].OpenBus(1, replicas))
 			reaches(b, ids[1], ids[0], true)
 			reaches(a, ids[0], later, true)
 			reaches(c, later, ids[1], true)
 			if a.Shard() != 1 || !b.IsAdopted() || c.IsAdopted() || b.Obsolete() {
-				t.Error("the ports are not those of shard 1")
+				t.Error("the buses are not those of shard 1")
 			}
 		})
 	}

@@ -14,7 +14,7 @@ func setUserTimeout(conn *net.TCPConn, d time.Duration) {
 }
 
 // limitUnsent makes writes block while the kernel holds that many unsent bytes. Otherwise the kernel buffers megabytes,
-// which [Port.Backlog] does not count.
+// which [Bus.Backlog] does not count.
 func limitUnsent(conn *net.TCPConn, bytes int) { setTCPOption(conn, unix.TCP_NOTSENT_LOWAT, bytes) }
 
 // setTCPOption ignores errors: a connection works without these options, and the next use of a closed

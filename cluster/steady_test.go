@@ -11,7 +11,7 @@ func TestSteadyBeginsAnewWhenAReplicaLeaves(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		a, b := sharded(t)
 		incarnations := map[uint64]uint16{1: 1, 2: 2}
-		stays, leaves := openPort(t, a, 1, incarnations), openPort(t, b, 1, incarnations)
+		stays, leaves := openBus(t, a, 1, incarnations), openBus(t, b, 1, incarnations)
 		time.Sleep(time.Minute)
 		before := stays.Steady()
 		if err := leaves.Leave(within(t)); err != nil {

@@ -34,9 +34,9 @@ type streamHandler struct {
 // writes the response. If fn returns nil, the end is marked, else the receiver gets the error.
 // ctx ends when the receiver disconnects or the cluster is closed. A receiver that reads nothing
 // for a minute is disconnected. w is buffered, and has a method Flush() error.
-func (p *Port) HandleStream(kind byte, fn func(ctx context.Context, from uint64, request []byte, w io.Writer) error, options ...HandleOption) {
+func (bus *Bus) HandleStream(kind byte, fn func(ctx context.Context, from uint64, request []byte, w io.Writer) error, options ...HandleOption) {
 	checkKind(kind)
-	p.streamers[kind].Store(&streamHandler{limitOf(options), fn})
+	bus.streamers[kind].Store(&streamHandler{limitOf(options), fn})
 }
 
 // Stream requests a long response from a peer, over its own connection. The reader returns
@@ -44,8 +44,8 @@ func (p *Port) HandleStream(kind byte, fn func(ctx context.Context, from uint64,
 // connection broke, or nothing arrived for a minute, or a [RemoteError] if the sender failed.
 // The caller closes the reader. ctx bounds the whole stream. Errors of Stream itself wrap
 // [ErrNotSent].
-func (p *Port) Stream(ctx context.Context, replica uint64, kind byte, request []byte) (io.ReadCloser, error) {
-	c, to := p.cluster, p.controller(replica)
+func (bus *Bus) Stream(ctx context.Context, replica uint64, kind byte, request []byte) (io.ReadCloser, error) {
+	c, to := bus.cluster, bus.controller(replica)
 	checkKind(kind)
 	if len(request) > MaxFrame-1 {
 		return nil, fmt.Errorf("%w: %d bytes exceed the limit", ErrNotSent, len(request))
@@ -59,7 +59,7 @@ func (p *Port) Stream(ctx context.Context, replica uint64, kind byte, request []
 	}
 	s := c.streams.open(ctx, to, conn, conn)
 	s.hop = hop
-	head := append(p.address(replica).appendHead(nil, kindStream, 1+len(request)), kind)
+	head := append(bus.address(replica).appendHead(nil, kindStream, 1+len(request)), kind)
 	parts := net.Buffers{head, request}
 	if _, err := parts.WriteTo(conn); err != nil {
 		s.close()
@@ -192,9 +192,9 @@ func (c *Cluster) serveStream(conn *socket, h hello) error {
 	if err == nil && kind == kindTunnel {
 		return c.serveTunnel(conn, h, n)
 	}
-	p, from := c.Port, h.from
+	bus, from := c.Bus, h.from
 	if err == nil && kind == kindAddressed {
-		p, from, kind, n, err = c.readAddress(conn, h.from, n)
+		bus, from, kind, n, err = c.readAddress(conn, h.from, n)
 	}
 	if err != nil {
 		return err
@@ -208,13 +208,13 @@ func (c *Cluster) serveStream(conn *socket, h hello) error {
 	}
 	n--
 	w := &chunkWriter{streams: c.streams, to: c.hop(conn, h), conn: conn}
-	p = p.forRequest(b[0])
-	handler := p.streamers[b[0]].Load()
-	if handler == nil || !p.begin() {
+	bus = bus.forRequest(b[0])
+	handler := bus.streamers[b[0]].Load()
+	if handler == nil || !bus.begin() {
 		c.unknown.Add(1)
 		return w.fail(fmt.Errorf("%s has no handler for streams of kind %d", c.o.Name, b[0]))
 	}
-	defer p.running.Done()
+	defer bus.running.Done()
 	if n > handler.limit {
 		return protocolError(fmt.Sprintf("stream request has %d bytes, limit is %d", n, handler.limit))
 	}
@@ -228,7 +228,7 @@ func (c *Cluster) serveStream(conn *socket, h hello) error {
 	}
 	defer c.streams.serving.Add(-1)
 	conn.SetReadDeadline(time.Time{})
-	ctx, cancel := context.WithCancel(p.ctx)
+	ctx, cancel := context.WithCancel(bus.ctx)
 	defer cancel()
 	c.life.wg.Go(func() {
 		waitClosed(conn)

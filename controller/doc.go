@@ -12,7 +12,7 @@
 //	start_over.go  the end of a node whose cluster has ended
 //	check.go       checks the settings without starting a node
 //	cluster.go     the peer port; left.go: a controller that was removed from its cluster
-//	standing.go    steps aside while a disk is full or hangs
+//	degradation.go steps aside while a disk is full or hangs
 //	admin.go       the node as package admin sees it
 //	inspect.go     commands about the controller as a whole; dump.go: lists of keys
 //	stats*.go      the stats command; rusage_*.go: the CPU time of the process

@@ -23,8 +23,8 @@ func (f *fitness) unfit() bool {
 		f.since = time.Time{}
 		return false
 	}
-	if f.cluster.Standing() >= cluster.Unready {
-		// The standing already accounts for the disks of the peers, except that an isolated controller cannot see them.
+	if f.cluster.Degradation() >= cluster.Unready {
+		// The degradation already accounts for the disks of the peers, except that an isolated controller cannot see them.
 		return len(f.cluster.Members()) > 1
 	}
 	if live, writable, _ := countWriters(f.cluster); 2*writable < live {

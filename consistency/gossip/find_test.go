@@ -175,14 +175,14 @@ func TestPartitionedMemberEvictsNothing(t *testing.T) {
 			})
 		}
 		open := c.o.OpenCluster
-		c.o.OpenCluster = func(id uint64) (*cluster.Port, error) {
+		c.o.OpenCluster = func(id uint64) (*cluster.Bus, error) {
 			own, err := cluster.Open(cluster.Options{
 				Name: c.o.Node, ID: id, Kind: "gossip", Expect: 3, Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Net: simnet.Loopback(t),
 			})
 			if err != nil {
 				return nil, err
 			}
-			return own.Port, nil
+			return own.Bus, nil
 		}
 		g.start(c)
 		c.loses("k", "n", "m")

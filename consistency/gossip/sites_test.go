@@ -61,7 +61,7 @@ func openSites(t testing.TB, n int, tune func(s *site)) *sites {
 		if testing.Verbose() {
 			s.o.Log = zaptest.NewLogger(t, zaptest.Level(zap.InfoLevel)).Named(s.o.Node)
 		}
-		s.o.OpenCluster = func(id uint64) (*cluster.Port, error) {
+		s.o.OpenCluster = func(id uint64) (*cluster.Bus, error) {
 			c, err := cluster.Open(cluster.Options{
 				Name: s.o.Node, ID: id, Kind: "gossip", Expect: n, Peer: simnet.FreeAddr(t), Net: simnet.Loopback(t),
 				Gossip: s.gossip, Join: join, Log: s.o.Log,
@@ -72,7 +72,7 @@ func openSites(t testing.TB, n int, tune func(s *site)) *sites {
 			if err != nil {
 				return nil, err
 			}
-			return c.Port, nil
+			return c.Bus, nil
 		}
 		s.o.OpenReplica = func(o replica.Options) (*replica.Replica, error) {
 			if s.store != nil {

@@ -69,7 +69,7 @@ func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *pee
 		if durable {
 			m.o.DataDir, m.o.Sync = t.TempDir(), disk.OS
 		}
-		m.o.OpenCluster = func(id uint64) (*cluster.Port, error) {
+		m.o.OpenCluster = func(id uint64) (*cluster.Bus, error) {
 			c, err := cluster.Open(cluster.Options{
 				Name: m.o.Name, ID: id, Kind: "ordered", Expect: n, Peer: simnet.FreeAddr(t),
 				Gossip: m.gossip, Join: join, Log: m.o.Log, Net: simnet.Loopback(t),
@@ -80,7 +80,7 @@ func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *pee
 			if err != nil {
 				return nil, err
 			}
-			return c.Port, nil
+			return c.Bus, nil
 		}
 		m.o.OpenReplica = func(o replica.Options) (*replica.Replica, error) {
 			var err error

@@ -30,7 +30,7 @@ const backfillBatch = 2048
 // Backfiller refills a backend that started empty, dropped values, or was replaced. It copies all missing values from
 // peers, before clients read them, and before the backend of a peer is replaced, too.
 type Backfiller struct {
-	cluster *cluster.Port
+	cluster *cluster.Bus
 	replica *replica.Replica
 	missing *values.Missing // of the replica
 	peers   func() []members.Member
@@ -63,7 +63,7 @@ type BackfillStatus struct {
 
 // NewBackfiller returns a Backfiller that serves the requests of peers at once; [Backfiller.Run] backfills the
 // local backend. rate limits the transfers.
-func NewBackfiller(c *cluster.Port, r *replica.Replica, peers func() []members.Member, rate *budget.Limiter, log *zap.Logger) *Backfiller {
+func NewBackfiller(c *cluster.Bus, r *replica.Replica, peers func() []members.Member, rate *budget.Limiter, log *zap.Logger) *Backfiller {
 	f := &Backfiller{cluster: c, replica: r, missing: r.Missing, peers: peers, rate: rate, log: log, takeOvers: make(map[uint64]*takeOver)}
 	c.HandleCall(wire.CallProgress, f.serveProgress)
 	c.HandleStream(wire.StreamKeys, f.serveKeys)
@@ -210,7 +210,7 @@ func (f *Backfiller) fetchEverything(ctx context.Context, m members.Member, q *q
 
 // eachKeys calls fn with all keys of a peer, backfillBatch at a time. The keys are valid until fn returns. If
 // there are hashes, the peer may leave out other keys.
-func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uint64, hashes []attune.KeyHash, fn func(keys []attune.Key) error) error {
+func eachKeys(ctx context.Context, c *cluster.Bus, r *replica.Replica, from uint64, hashes []attune.KeyHash, fn func(keys []attune.Key) error) error {
 	request, err := binary.Append(nil, binary.LittleEndian, hashes)
 	if err != nil {
 		return err

@@ -59,7 +59,7 @@ type Peers func() (live []members.Member, absent int)
 
 // Fetcher implements read repair: it fetches values from peers, and serves their requests for values.
 type Fetcher struct {
-	cluster  *cluster.Port
+	cluster  *cluster.Bus
 	replica  *replica.Replica
 	peers    Peers
 	progress Progress
@@ -76,7 +76,7 @@ type Fetcher struct {
 }
 
 // NewFetcher returns a Fetcher that serves the requests of peers at once. ordered is set at linearizable and sequential.
-func NewFetcher(c *cluster.Port, r *replica.Replica, peers Peers, progress Progress, ordered bool) *Fetcher {
+func NewFetcher(c *cluster.Bus, r *replica.Replica, peers Peers, progress Progress, ordered bool) *Fetcher {
 	f := &Fetcher{cluster: c, replica: r, peers: peers, progress: progress, ordered: ordered, timeout: fetchTimeout, began: time.Now()}
 	c.HandleCall(wire.CallFetch, f.serve) // only the response may be large
 	c.HandleCall(wire.CallVotes, f.serveVotes)

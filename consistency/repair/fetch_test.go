@@ -87,8 +87,8 @@ func peersOf(t testing.TB, newNode func() node, n int, mute ...int) []*peer {
 		}
 		if !silent {
 			t.Cleanup(p.Queue().Close)
-			p.fetcher = repair.NewFetcher(p.cluster.Port, p.Replica, func() ([]members.Member, int) { return others(), 0 }, p, false)
-			p.filler = repair.NewBackfiller(p.cluster.Port, p.Replica, others, nil, zap.NewNop())
+			p.fetcher = repair.NewFetcher(p.cluster.Bus, p.Replica, func() ([]members.Member, int) { return others(), 0 }, p, false)
+			p.filler = repair.NewBackfiller(p.cluster.Bus, p.Replica, others, nil, zap.NewNop())
 		}
 		for _, o := range all {
 			attunetest.Eventually(t, "all know all", func() bool {

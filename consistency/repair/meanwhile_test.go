@@ -20,7 +20,7 @@ func (p *peer) joinedBy(old, newcomer *peer) {
 		live, known = known, []members.Member{{ID: old.id}, {ID: newcomer.id}}
 		return live, 0
 	}
-	p.fetcher = repair.NewFetcher(p.cluster.Port, p.Replica, census, p, false)
+	p.fetcher = repair.NewFetcher(p.cluster.Bus, p.Replica, census, p, false)
 }
 
 func TestAReplicaThatJoinsDuringAVerdictIsAsked(t *testing.T) {

@@ -37,17 +37,17 @@ const (
 
 // Exchange shares the usage data of a replica's items with its peers.
 type Exchange struct {
-	port    *cluster.Port
+	bus     *cluster.Bus
 	replica *replica.Replica
 	log     *zap.Logger
 	loaded  atomic.Bool // the replica has its initial items
 }
 
 // New registers the handlers of an Exchange.
-func New(port *cluster.Port, rep *replica.Replica, log *zap.Logger) *Exchange {
-	x := &Exchange{port: port, replica: rep, log: log}
-	port.Handle(wire.FrameReads, func(_ uint64, reads []byte) { rep.Policy.MergeReads(reads) })
-	port.HandleStream(wire.StreamUse, func(_ context.Context, _ uint64, _ []byte, w io.Writer) error {
+func New(bus *cluster.Bus, rep *replica.Replica, log *zap.Logger) *Exchange {
+	x := &Exchange{bus: bus, replica: rep, log: log}
+	bus.Handle(wire.FrameReads, func(_ uint64, reads []byte) { rep.Policy.MergeReads(reads) })
+	bus.HandleStream(wire.StreamUse, func(_ context.Context, _ uint64, _ []byte, w io.Writer) error {
 		if !x.loaded.Load() {
 			return nil // its times would be those of the replay or the transfer
 		}
@@ -77,7 +77,7 @@ func (x *Exchange) Run(ctx context.Context, informed func()) {
 
 // peers returns the other live replicas.
 func (x *Exchange) peers() (peers []members.Member) {
-	for _, m := range x.port.Members() {
+	for _, m := range x.bus.Members() {
 		if m.Alive && !m.Self {
 			peers = append(peers, m)
 		}
@@ -90,8 +90,8 @@ func (x *Exchange) sendReads(ctx context.Context) {
 	for await(ctx, logged) {
 		reads := x.replica.Policy.TakeReads()
 		for _, peer := range x.peers() {
-			if x.port.Backlog(peer.ID, cluster.Calls) < maxBacklog {
-				x.port.Send(peer.ID, cluster.Calls, wire.FrameReads, reads)
+			if x.bus.Backlog(peer.ID, cluster.Calls) < maxBacklog {
+				x.bus.Send(peer.ID, cluster.Calls, wire.FrameReads, reads)
 			}
 		}
 		await(ctx, time.After(sendEvery))
@@ -109,7 +109,7 @@ func (x *Exchange) catchUp(ctx context.Context) {
 
 func (x *Exchange) catchUpWith(ctx context.Context, peer members.Member) {
 	for range attempts {
-		err := Fetch(ctx, x.port, x.replica, peer.ID)
+		err := Fetch(ctx, x.bus, x.replica, peer.ID)
 		if err == nil {
 			return
 		}
@@ -121,8 +121,8 @@ func (x *Exchange) catchUpWith(ctx context.Context, peer members.Member) {
 }
 
 // Fetch merges a peer's usage data of all items into a replica. Errors: those of the connection.
-func Fetch(ctx context.Context, port *cluster.Port, rep *replica.Replica, peer uint64) error {
-	stream, err := port.Stream(ctx, peer, wire.StreamUse, nil)
+func Fetch(ctx context.Context, bus *cluster.Bus, rep *replica.Replica, peer uint64) error {
+	stream, err := bus.Stream(ctx, peer, wire.StreamUse, nil)
 	if err != nil {
 		return err
 	}

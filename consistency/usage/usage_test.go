@@ -68,7 +68,7 @@ func newMember(t *testing.T, net *simnet.Net, id uint64) *member {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { m.cluster.Close() })
-	m.exchange = usage.New(m.cluster.Port, m.Replica, zap.NewNop())
+	m.exchange = usage.New(m.cluster.Bus, m.Replica, zap.NewNop())
 	m.cluster.SetCluster([16]byte{1})
 	return m
 }

@@ -11,7 +11,7 @@ import (
 const AdoptedNumber = 1
 
 // Adopt makes the engine of the only shard go on as one of several. The result replaces sh, whose number cannot change under its
-// readers. The port of the engine must be adopted first.
+// readers. The bus of the engine must be adopted first.
 func (sh *Shard) Adopt() *Shard {
 	sh.adopted.Store(true)
 	sh.Leaver.Adopt()

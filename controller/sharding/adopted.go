@@ -51,11 +51,11 @@ func adoptedBy(m *placement.Map, controller uint64) (placement.Assignment, bool)
 	return placement.Assignment{}, false
 }
 
-// adopt takes over the only shard, whose engine has port. first is the first map, which lists it.
-func (mgr *Manager) adopt(only *shard.Shard, port *cluster.Port, first *placement.Map) {
-	rep := &localReplica{life: life{condition: filled}, number: shard.AdoptedNumber, port: port, grace: retireAfter}
+// adopt takes over the only shard, whose engine uses bus. first is the first map, which lists it.
+func (mgr *Manager) adopt(only *shard.Shard, bus *cluster.Bus, first *placement.Map) {
+	rep := &localReplica{life: life{condition: filled}, number: shard.AdoptedNumber, bus: bus, grace: retireAfter}
 	rep.assignment, _ = adoptedBy(first, mgr.id)
-	port.SetReplicas(incarnations(&first.Shards[rep.number-1]))
+	bus.SetReplicas(incarnations(&first.Shards[rep.number-1]))
 	rep.sh = only.Adopt()
 	mgr.mu.Lock()
 	mgr.replicas[rep.number], mgr.changed = rep, true

@@ -41,7 +41,7 @@ const (
 // frames up to that length.
 const MaxBorrowed = cluster.MaxBorrowed
 
-// Network carries frames to other members: a [cluster.Port], or a simulation.
+// Network carries frames to other members: a [cluster.Bus], or a simulation.
 type Network interface {
 	// Send queues a frame for a member and never blocks. If it returns false, the frame was certainly not sent.
 	Send(to uint64, class cluster.Class, kind byte, body []byte) bool

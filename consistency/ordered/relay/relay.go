@@ -34,7 +34,7 @@ const (
 	smallBacklog = 32 << 10
 )
 
-// Network is the connections to the peers; see [cluster.Port].
+// Network is the connections to the peers; see [cluster.Bus].
 type Network interface {
 	// Send queues a frame. False means that it will certainly not be sent.
 	Send(to uint64, class cluster.Class, kind byte, body []byte) bool

@@ -9,23 +9,23 @@ import (
 	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
-// standingEvery is how often the standing follows the disks.
-const standingEvery = 100 * time.Millisecond
+// degradationEvery is how often the degradation follows the disks.
+const degradationEvery = 100 * time.Millisecond
 
 // followDisks keeps a controller that cannot write from harming its peers, until the controller ends.
 func (n *Node) followDisks(c *cluster.Cluster) {
 	var slow slowness
-	for sleep.For(n.env.Ctx, standingEvery) {
+	for sleep.For(n.env.Ctx, degradationEvery) {
 		slow.update(n.storage.DiskSpace.Slow(), n.env.Log)
 		c.SetDiskSlow(slow.why != nil || n.storage.DiskSpace.Stalling()) // once it is isolated, it cannot tell its peers why
-		was := c.Standing()
-		is, why := n.standing(c, slow)
+		was := c.Degradation()
+		is, why := n.degradation(c, slow)
 		if is >= cluster.Unready {
 			n.unwritable.Store(&why)
 		} else {
 			n.unwritable.Store(nil)
 		}
-		c.SetStanding(is)
+		c.SetDegradation(is)
 		switch {
 		case is == was:
 		case is == cluster.Isolated:
@@ -36,17 +36,17 @@ func (n *Node) followDisks(c *cluster.Cluster) {
 	}
 }
 
-// standing returns the standing that the disks allow, and the reason unless that is Writable.
-func (n *Node) standing(c *cluster.Cluster, slow slowness) (cluster.Standing, error) {
+// degradation returns the degradation that the disks cause, and the reason unless that is Writable.
+func (n *Node) degradation(c *cluster.Cluster, slow slowness) (cluster.Degradation, error) {
 	if err := n.storage.DiskSpace.Stalled(); err != nil {
 		return cluster.Isolated, err
 	}
 	full := n.storage.DiskSpace.Err()
 	if full == nil {
-		return slow.standing(c)
+		return slow.degradation(c)
 	}
 	live, writable, _ := countWriters(c)
-	peersMayWrite := writable > 0 || c.Standing() == cluster.Isolated // an isolated controller cannot know
+	peersMayWrite := writable > 0 || c.Degradation() == cluster.Isolated // an isolated controller cannot know
 	switch {
 	case peersMayWrite && n.dropsUpdates():
 		return cluster.Isolated, full
@@ -77,8 +77,8 @@ func (s *slowness) update(why error, log *zap.Logger) {
 	s.why = why
 }
 
-// standing is Node.standing for a disk that has space.
-func (s *slowness) standing(c *cluster.Cluster) (cluster.Standing, error) {
+// degradation is Node.degradation for a disk that has space.
+func (s *slowness) degradation(c *cluster.Cluster) (cluster.Degradation, error) {
 	if s.why == nil || time.Since(s.since) < yieldAfter {
 		return cluster.Writable, nil
 	}

@@ -31,9 +31,9 @@ func sharded(t *testing.T) (a, b *Cluster) {
 	return a, b
 }
 
-func openPort(t *testing.T, c *Cluster, shard uint16, incarnations map[uint64]uint16) *Port {
+func openBus(t *testing.T, c *Cluster, shard uint16, incarnations map[uint64]uint16) *Bus {
 	t.Helper()
-	p, err := c.OpenPort(shard, incarnations)
+	p, err := c.OpenBus(shard, incarnations)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,41 +53,41 @@ func TestPortsOfShards(t *testing.T) {
 		came := make(chan got, 10)
 		incarnations := map[uint64]uint16{1: 3, 2: 5}
 		for shard := range uint16(3) {
-			p := b.Port
+			bus := b.Bus
 			if shard > 0 {
-				p = openPort(t, b, shard, incarnations)
-				defer p.Close()
+				bus = openBus(t, b, shard, incarnations)
+				defer bus.Close()
 			}
-			p.Handle(testKind, func(from uint64, body []byte) { came <- got{shard, from, string(body)} })
-			p.HandleCall(testKind, func(_ context.Context, from uint64, body []byte) ([]byte, error) {
+			bus.Handle(testKind, func(from uint64, body []byte) { came <- got{shard, from, string(body)} })
+			bus.HandleCall(testKind, func(_ context.Context, from uint64, body []byte) ([]byte, error) {
 				came <- got{shard, from, string(body)}
 				return append(body, '!'), nil
 			})
-			p.HandleStream(testKind, func(_ context.Context, from uint64, request []byte, w io.Writer) error {
+			bus.HandleStream(testKind, func(_ context.Context, from uint64, request []byte, w io.Writer) error {
 				came <- got{shard, from, string(request)}
 				_, err := w.Write(append(request, '!'))
 				return err
 			})
 		}
 		for shard, size := range []int{3, copyBelow, 3 << 20} { // copied, and written from their own memory
-			p, from, to := a.Port, uint64(1), uint64(2)
+			bus, from, to := a.Bus, uint64(1), uint64(2)
 			if shard > 0 {
-				p, from, to = openPort(t, a, uint16(shard), incarnations), ReplicaID(1, 3), ReplicaID(2, 5)
-				defer p.Close()
+				bus, from, to = openBus(t, a, uint16(shard), incarnations), ReplicaID(1, 3), ReplicaID(2, 5)
+				defer bus.Close()
 			}
 			text := strings.Repeat("x", min(size, DefaultLimit-100))
 			want := got{uint16(shard), from, text}
-			if !p.Send(to, Log, testKind, []byte(text)) {
+			if !bus.Send(to, Log, testKind, []byte(text)) {
 				t.Error("not sent")
 			} else if g := receive(t, "a frame", came); g != want {
 				t.Errorf("a frame for shard %d came to %d from %x, with %d bytes", shard, g.shard, g.from, len(g.body))
 			}
-			if answer, err := p.Call(within(t), to, testKind, []byte(text)); err != nil || string(answer) != text+"!" {
+			if answer, err := bus.Call(within(t), to, testKind, []byte(text)); err != nil || string(answer) != text+"!" {
 				t.Errorf("shard %d: %v, %d bytes", shard, err, len(answer))
 			} else if g := receive(t, "a call", came); g != want {
 				t.Errorf("a call for shard %d came to %d from %x", shard, g.shard, g.from)
 			}
-			r, err := p.Stream(within(t), to, testKind, []byte(text))
+			r, err := bus.Stream(within(t), to, testKind, []byte(text))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -98,7 +98,7 @@ func TestPortsOfShards(t *testing.T) {
 			}
 			r.Close()
 			var ids []uint64
-			for _, m := range p.Members() {
+			for _, m := range bus.Members() {
 				ids = append(ids, m.ID)
 			}
 			if !slices.Equal(ids, []uint64{from, to}) {
@@ -112,7 +112,7 @@ func TestPortsOfShards(t *testing.T) {
 func TestAnotherReplica(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		a, b := sharded(t)
-		p := openPort(t, a, 1, map[uint64]uint16{1: 1, 2: 1})
+		p := openBus(t, a, 1, map[uint64]uint16{1: 1, 2: 1})
 		defer p.Close()
 		ask := func(to uint64) error {
 			_, err := p.Call(within(t), to, testKind, nil)
@@ -121,7 +121,7 @@ func TestAnotherReplica(t *testing.T) {
 		if err := ask(ReplicaID(2, 1)); !errors.Is(err, ErrNotSent) {
 			t.Error("no replica:", err)
 		}
-		q := openPort(t, b, 1, map[uint64]uint16{1: 1, 2: 2})
+		q := openBus(t, b, 1, map[uint64]uint16{1: 1, 2: 2})
 		frames, calls, release := make(chan string, 9), make(chan context.Context, 1), make(chan bool)
 		q.Handle(testKind, func(_ uint64, body []byte) { frames <- string(body) })
 		q.HandleCall(testKind, func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
@@ -137,7 +137,7 @@ func TestAnotherReplica(t *testing.T) {
 		if body := receive(t, "a frame", frames); body != "second" {
 			t.Errorf("a frame of %d bytes for a former replica", len(body))
 		}
-		if _, err := b.OpenPort(1, map[uint64]uint16{2: 3}); err == nil {
+		if _, err := b.OpenBus(1, map[uint64]uint16{2: 3}); err == nil {
 			t.Error("two replicas of a shard on one controller")
 		}
 		// Close waits for running handlers, and starts no new ones.
@@ -162,7 +162,7 @@ func TestAnotherReplica(t *testing.T) {
 		if err := ask(ReplicaID(2, 2)); !errors.Is(err, ErrNotSent) {
 			t.Error("after Close:", err)
 		}
-		openPort(t, b, 1, map[uint64]uint16{2: 3}).Close()
+		openBus(t, b, 1, map[uint64]uint16{2: 3}).Close()
 	})
 }
 
@@ -170,7 +170,7 @@ func TestAnotherReplica(t *testing.T) {
 func TestFramesOfAnotherAttemptAreDropped(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		a, b := sharded(t)
-		openMetadata := func(c *Cluster, attempt uint16) *Port {
+		openMetadata := func(c *Cluster, attempt uint16) *Bus {
 			p, err := c.OpenMetadata(attempt)
 			if err != nil {
 				t.Fatal(err)

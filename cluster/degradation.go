@@ -6,13 +6,13 @@ import (
 	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
-// Standing is how far a controller takes part in its cluster, given the condition of its disks. Each value includes
+// Degradation is how far the condition of its disks limits the part of a controller in its cluster. Each value includes
 // the limits of those before it.
-type Standing uint32
+type Degradation uint32
 
 const (
-	// Writable is the usual standing.
-	Writable Standing = iota
+	// Writable means none.
+	Writable Degradation = iota
 	// ReadOnly announces [members.Member.DiskFull].
 	ReadOnly
 	// Unready announces that the controller serves no clients, whatever SetReady says.
@@ -21,12 +21,12 @@ const (
 	Isolated
 )
 
-// Standing returns the last argument of SetStanding.
-func (s *identity) Standing() Standing { return Standing(s.standing.Load()) }
+// Degradation returns the last argument of SetDegradation.
+func (s *identity) Degradation() Degradation { return Degradation(s.degradation.Load()) }
 
-// SetStanding changes the standing. One goroutine calls it.
-func (c *Cluster) SetStanding(s Standing) {
-	if Standing(c.standing.Swap(uint32(s))) == s {
+// SetDegradation changes the degradation. One goroutine calls it.
+func (c *Cluster) SetDegradation(s Degradation) {
+	if Degradation(c.degradation.Swap(uint32(s))) == s {
 		return
 	}
 	c.faults.setIsolated(s == Isolated)
@@ -46,7 +46,7 @@ func (c *Cluster) SetDiskSlow(slow bool) {
 
 // SlowerThanPeers reports whether this controller leaves writes to peers because its disk is slow. Unlike with a full disk,
 // it still executes those that no peer can.
-func (s *identity) SlowerThanPeers() bool { return s.diskSlow.Load() && s.Standing() >= ReadOnly }
+func (s *identity) SlowerThanPeers() bool { return s.diskSlow.Load() && s.Degradation() >= ReadOnly }
 
 // isolation is the Kind of the partition that implements Isolated. It is the first of the active faults. Operators
 // neither see nor clear it.

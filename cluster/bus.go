@@ -17,13 +17,13 @@ import (
 	"github.com/attunekv/attune/internal/transport/wire"
 )
 
-// Port connects the replicas of one shard: their frames, calls and streams have handlers of
-// their own. The Port that is part of the [Cluster] carries the calls between the controllers themselves.
-// [Cluster.OpenOnlyShard], [Cluster.OpenMetadata] and [Cluster.OpenPort] open others.
+// Bus connects the replicas of one shard: their frames, calls and streams have handlers of
+// their own. The Bus that is part of the [Cluster] carries the calls between the controllers themselves.
+// [Cluster.OpenOnlyShard], [Cluster.OpenMetadata] and [Cluster.OpenBus] open others.
 //
-// Replicas are named by their [ReplicaID], but on the Ports of shard 0 and of the metadata group by the id
+// Replicas are named by their [ReplicaID], but on the Buses of shard 0 and of the metadata group by the id
 // of their controller.
-type Port struct {
+type Bus struct {
 	cluster            *Cluster
 	shard, incarnation uint16
 	replicas           atomic.Pointer[map[uint64]uint16] // incarnations by controller; nil if ownIncarnation is 0
@@ -54,10 +54,10 @@ const (
 	shortMask        = 1<<incarnationShift - 1
 )
 
-// metadataShard is the number of the metadata group's Port.
+// metadataShard is the number of the metadata group's Bus.
 const metadataShard = 1<<16 - 1
 
-// MinOwnKind is the first kind of calls and streams between controllers themselves, on the Port of
+// MinOwnKind is the first kind of calls and streams between controllers themselves, on the Bus of
 // shard 0. Engines use the kinds below.
 const MinOwnKind = 8 * MinKind
 
@@ -72,113 +72,115 @@ func ReplicaID(controller uint64, incarnation uint16) uint64 {
 // IncarnationOf returns the incarnation in the id of a replica. That of an [Adopted] replica has none.
 func IncarnationOf(replicaID uint64) uint16 { return uint16(replicaID >> incarnationShift) }
 
-// ports are the open Ports, except that of the Cluster. That of the only shard stays at 0 when it is adopted.
-type ports struct {
-	mu      sync.Mutex                       // for stores to byShard
-	byShard atomic.Pointer[map[uint16]*Port] // the map is replaced, never changed
-	longIDs sync.Map                         // see noteID
+// buses are the open Buses, except that of the Cluster. That of the only shard stays at 0 when it is adopted.
+type buses struct {
+	mu      sync.Mutex                      // for stores to byShard
+	byShard atomic.Pointer[map[uint16]*Bus] // the map is replaced, never changed
+	longIDs sync.Map                        // see noteID
 }
 
-func newPorts() *ports {
-	ps := new(ports)
-	ps.byShard.Store(&map[uint16]*Port{})
-	return ps
+func newBuses() *buses {
+	bs := new(buses)
+	bs.byShard.Store(&map[uint16]*Bus{})
+	return bs
 }
 
-// all returns the ports by shard. The caller must not modify the result.
-func (ps *ports) all() map[uint16]*Port { return *ps.byShard.Load() }
+// all returns the buses by shard. The caller must not modify the result.
+func (bs *buses) all() map[uint16]*Bus { return *bs.byShard.Load() }
 
-func (ps *ports) add(p *Port) (*Port, error) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	all := maps.Clone(ps.all())
-	if all[p.shard] != nil {
-		return nil, fmt.Errorf("shard %d has a replica here already", p.shard)
+func (bs *buses) add(bus *Bus) (*Bus, error) {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	all := maps.Clone(bs.all())
+	if all[bus.shard] != nil {
+		return nil, fmt.Errorf("shard %d has a replica here already", bus.shard)
 	}
-	all[p.shard] = p
-	ps.byShard.Store(&all)
-	return p, nil
+	all[bus.shard] = bus
+	bs.byShard.Store(&all)
+	return bus, nil
 }
 
-func (ps *ports) remove(p *Port) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	if all := maps.Clone(ps.all()); all[p.shard] == p {
-		delete(all, p.shard)
-		ps.byShard.Store(&all)
+func (bs *buses) remove(bus *Bus) {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	if all := maps.Clone(bs.all()); all[bus.shard] == bus {
+		delete(all, bus.shard)
+		bs.byShard.Store(&all)
 	}
 }
 
 // noteID remembers a controller id that is too long to fit into a replica id. Data directories of the first release
 // have such ids.
-func (ps *ports) noteID(controller uint64) {
+func (bs *buses) noteID(controller uint64) {
 	if controller > shortMask {
-		ps.longIDs.LoadOrStore(controller&shortMask, controller)
+		bs.longIDs.LoadOrStore(controller&shortMask, controller)
 	}
 }
 
-// OpenPort opens the Port of the local replica of a shard, whose number is at least 1. replicas maps each controller
-// that holds the shard to the incarnation of its replica; see [Port.SetReplicas]. The caller closes the Port.
-func (c *Cluster) OpenPort(shard uint16, replicas map[uint64]uint16) (*Port, error) {
-	p := newPort(c, shard, replicas[c.o.ID])
+// OpenBus opens the Bus of the local replica of a shard, whose number is at least 1. replicas maps each controller
+// that holds the shard to the incarnation of its replica; see [Bus.SetReplicas]. The caller closes the Bus.
+func (c *Cluster) OpenBus(shard uint16, replicas map[uint64]uint16) (*Bus, error) {
+	bus := newBus(c, shard, replicas[c.o.ID])
 	switch {
-	case shard == adoptedShard && p.incarnation == Adopted:
-		p.shard, p.incarnation = 0, 0
-	case shard == 0 || shard == metadataShard || p.incarnation == 0 || p.incarnation > maxIncarnation:
-		p.cancel()
-		return nil, fmt.Errorf("no replica of shard %d in incarnation %d is possible", shard, p.incarnation)
+	case shard == adoptedShard && bus.incarnation == Adopted:
+		bus.shard, bus.incarnation = 0, 0
+	case shard == 0 || shard == metadataShard || bus.incarnation == 0 || bus.incarnation > maxIncarnation:
+		bus.cancel()
+		return nil, fmt.Errorf("no replica of shard %d in incarnation %d is possible", shard, bus.incarnation)
 	}
-	p.callees[callLeave].Store(&callHandler{DefaultLimit, p.handleLeave})
-	p.SetReplicas(replicas)
-	return c.ports.add(p)
+	bus.callees[callLeave].Store(&callHandler{DefaultLimit, bus.handleLeave})
+	bus.SetReplicas(replicas)
+	return c.buses.add(bus)
 }
 
-// OpenMetadata opens the Port of the engine that stores the placement of shards. Its members are
+// OpenMetadata opens the Bus of the engine that stores the placement of shards. Its members are
 // all controllers, under their own ids. The caller closes it.
 //
 // Each attempt to reshard has a metadata group of its own, with the same members. attempt, unless it is 0, tells the
 // groups apart: frames of another attempt, which the network may deliver late, are dropped.
-func (c *Cluster) OpenMetadata(attempt uint16) (*Port, error) {
-	p := newPort(c, metadataShard, 0)
-	p.attempt = attempt
-	return c.ports.add(p)
+func (c *Cluster) OpenMetadata(attempt uint16) (*Bus, error) {
+	bus := newBus(c, metadataShard, 0)
+	bus.attempt = attempt
+	return c.buses.add(bus)
 }
 
-func newPort(c *Cluster, shard, incarnation uint16) *Port {
-	p := &Port{cluster: c, shard: shard, incarnation: incarnation}
+func newBus(c *Cluster, shard, incarnation uint16) *Bus {
+	p := &Bus{cluster: c, shard: shard, incarnation: incarnation}
 	p.ctx, p.cancel = context.WithCancel(c.life.ctx)
 	return p
 }
 
-// isOnlyShard reports whether p is the Port of a cluster with one shard. Then leaving, closing and readiness of its
+// isOnlyShard reports whether bus is the Bus of a cluster with one shard. Then leaving, closing and readiness of its
 // engine apply to the whole controller.
-func (p *Port) isOnlyShard() bool { return p.Shard() == 0 && !p.cluster.Sharded() }
+func (bus *Bus) isOnlyShard() bool { return bus.Shard() == 0 && !bus.cluster.Sharded() }
 
-// Obsolete reports whether no controller needs the engine on p. That is the case for an only shard that was not adopted
+// Obsolete reports whether no controller needs the engine on bus. That is the case for an only shard that was not adopted
 // although its cluster has a map, for the metadata group of a cluster that has none, and for a retired shard.
-func (p *Port) Obsolete() bool { return p.retired.Load() || (p.Shard() == 0) == p.cluster.Sharded() }
+func (bus *Bus) Obsolete() bool {
+	return bus.retired.Load() || (bus.Shard() == 0) == bus.cluster.Sharded()
+}
 
 // Retire records that the shard has no keys any more, and all of its replicas are closed.
-func (p *Port) Retire() { p.retired.Store(true) }
+func (bus *Bus) Retire() { bus.retired.Store(true) }
 
 // Leave announces a departure. In a cluster with one shard it calls [Cluster.Leave]. Otherwise it notifies the other
 // replicas that this one leaves, while its controller stays.
-func (p *Port) Leave(ctx context.Context) error { return p.leave(ctx, false) }
+func (bus *Bus) Leave(ctx context.Context) error { return bus.leave(ctx, false) }
 
 // Stop is Leave for a member that keeps its data, and may return with it.
-func (p *Port) Stop(ctx context.Context) error { return p.leave(ctx, true) }
+func (bus *Bus) Stop(ctx context.Context) error { return bus.leave(ctx, true) }
 
-func (p *Port) leave(ctx context.Context, keepsData bool) error {
+func (bus *Bus) leave(ctx context.Context, keepsData bool) error {
 	switch {
-	case p.isOnlyShard():
-		return p.cluster.leave(ctx, keepsData)
-	case p.ownIncarnation() == 0:
+	case bus.isOnlyShard():
+		return bus.cluster.leave(ctx, keepsData)
+	case bus.ownIncarnation() == 0:
 		return nil // its members are the controllers
 	}
 	var notifying sync.WaitGroup
-	for _, m := range p.Members() {
+	for _, m := range bus.Members() {
 		if m.Alive && !m.Self {
-			notifying.Go(func() { _, _ = p.call(ctx, m.ID, callLeave, wire.AppendFlag(nil, keepsData)) }) // not retried if a peer misses it
+			notifying.Go(func() { _, _ = bus.call(ctx, m.ID, callLeave, wire.AppendFlag(nil, keepsData)) }) // not retried if a peer misses it
 		}
 	}
 	notifying.Wait()
@@ -186,18 +188,18 @@ func (p *Port) leave(ctx context.Context, keepsData bool) error {
 }
 
 // handleLeave handles the call of a replica that leaves.
-func (p *Port) handleLeave(_ context.Context, from uint64, request []byte) ([]byte, error) {
-	p.left.Store(from, announced(request))
-	p.cluster.members.Changed()
+func (bus *Bus) handleLeave(_ context.Context, from uint64, request []byte) ([]byte, error) {
+	bus.left.Store(from, announced(request))
+	bus.cluster.members.Changed()
 	return nil, nil
 }
 
 // noteConnected clears the leave announcements of a controller's replicas, because the controller has opened a new
 // connection: gossip may have missed its restart.
 func (c *Cluster) noteConnected(controller uint64) {
-	for _, p := range c.ports.all() {
-		if incarnations := p.replicas.Load(); incarnations != nil {
-			if _, had := p.left.LoadAndDelete(ReplicaID(controller, (*incarnations)[controller])); had {
+	for _, bus := range c.buses.all() {
+		if incarnations := bus.replicas.Load(); incarnations != nil {
+			if _, had := bus.left.LoadAndDelete(ReplicaID(controller, (*incarnations)[controller])); had {
 				c.members.Changed()
 			}
 		}
@@ -206,60 +208,60 @@ func (c *Cluster) noteConnected(controller uint64) {
 
 // Close stops calling handlers, and waits for running ones. Handlers that wait for the caller must be unblocked first.
 // In a cluster with one shard it calls [Cluster.Close].
-func (p *Port) Close() error {
-	if p.isOnlyShard() {
-		return p.cluster.Close()
+func (bus *Bus) Close() error {
+	if bus.isOnlyShard() {
+		return bus.cluster.Close()
 	}
-	p.cancel()
-	p.mu.Lock()
-	p.closed = true
-	p.mu.Unlock()
-	p.running.Wait()
-	p.cluster.ports.remove(p)
+	bus.cancel()
+	bus.mu.Lock()
+	bus.closed = true
+	bus.mu.Unlock()
+	bus.running.Wait()
+	bus.cluster.buses.remove(bus)
 	return nil
 }
 
 // SetReady calls [Cluster.SetReady] in a cluster with one shard. With several shards it does nothing, as the controller
 // itself announces whether it serves clients.
-func (p *Port) SetReady(ready bool) {
-	if p.isOnlyShard() {
-		p.cluster.SetReady(ready)
+func (bus *Bus) SetReady(ready bool) {
+	if bus.isOnlyShard() {
+		bus.cluster.SetReady(ready)
 	}
 }
 
 // SetReplicas sets the controllers that hold the shard, this one included, and their incarnations. Any
 // other replica can send and gets responses, but is not a Member.
-func (p *Port) SetReplicas(incarnations map[uint64]uint16) {
+func (bus *Bus) SetReplicas(incarnations map[uint64]uint16) {
 	incarnations = maps.Clone(incarnations)
 	for id := range incarnations {
-		p.cluster.ports.noteID(id)
+		bus.cluster.buses.noteID(id)
 	}
-	p.replicas.Store(&incarnations)
-	p.cluster.members.Changed()
+	bus.replicas.Store(&incarnations)
+	bus.cluster.members.Changed()
 }
 
 // Shard returns the number of the shard.
-func (p *Port) Shard() uint16 {
-	if p.IsAdopted() {
+func (bus *Bus) Shard() uint16 {
+	if bus.IsAdopted() {
 		return adoptedShard
 	}
-	return p.shard
+	return bus.shard
 }
 
-// IsMetadata reports whether p is the Port of [Cluster.OpenMetadata].
-func (p *Port) IsMetadata() bool { return p.shard == metadataShard }
+// IsMetadata reports whether bus is the Bus of [Cluster.OpenMetadata].
+func (bus *Bus) IsMetadata() bool { return bus.shard == metadataShard }
 
-// Cluster returns the cluster that p belongs to.
-func (p *Port) Cluster() *Cluster { return p.cluster }
+// Cluster returns the cluster that bus belongs to.
+func (bus *Bus) Cluster() *Cluster { return bus.cluster }
 
 // WallClock returns [Cluster.WallClock].
-func (p *Port) WallClock() time.Time { return p.cluster.WallClock() }
+func (bus *Bus) WallClock() time.Time { return bus.cluster.WallClock() }
 
 // Members returns the controllers that hold the shard, ordered by name, including this one and dead ones. Each has the
 // id of its replica, and its Expect is at most the number of these members.
-func (p *Port) Members() []members.Member {
-	all := p.cluster.Members()
-	incarnations := p.replicas.Load()
+func (bus *Bus) Members() []members.Member {
+	all := bus.cluster.Members()
+	incarnations := bus.replicas.Load()
 	if incarnations == nil {
 		return all
 	}
@@ -267,12 +269,12 @@ func (p *Port) Members() []members.Member {
 	for _, m := range all {
 		if incarnation := (*incarnations)[m.ID]; incarnation != 0 {
 			delete(unknown, m.ID)
-			since := p.cluster.members.AliveSince(m.ID)
+			since := bus.cluster.members.AliveSince(m.ID)
 			m.ID = ReplicaID(m.ID, incarnation)
 			// A controller's leaving does not mean that a peer has the data of its replica: only the replica's own
 			// announcement means that. A replica that keeps its data rejoins when its controller restarts.
 			m.Left, m.Stopped, m.ForGood, m.Unheard = false, false, false, false
-			if d, left := p.left.Load(m.ID); left && d.(members.Departure).At.After(since) {
+			if d, left := bus.left.Load(m.ID); left && d.(members.Departure).At.After(since) {
 				m.Alive, m.Ready, m.Left = false, false, true
 				m.Stopped, m.Died = d.(members.Departure).KeepsData, d.(members.Departure).At
 			}
@@ -282,7 +284,7 @@ func (p *Port) Members() []members.Member {
 	// Gossip knows nothing of a controller that was cut off before this one started. Its replica must be listed
 	// nevertheless, or tombstones would be collected without it.
 	for _, id := range slices.Sorted(maps.Keys(unknown)) {
-		held = append(held, members.Member{Name: p.cluster.members.Describe(id), ID: ReplicaID(id, unknown[id]), Cluster: p.cluster.Hash()})
+		held = append(held, members.Member{Name: bus.cluster.members.Describe(id), ID: ReplicaID(id, unknown[id]), Cluster: bus.cluster.Hash()})
 	}
 	for i := range held {
 		held[i].Expect = min(held[i].Expect, len(held))
@@ -291,21 +293,21 @@ func (p *Port) Members() []members.Member {
 }
 
 // Member returns the controller that has the replica with an id, dead or alive.
-func (p *Port) Member(id uint64) (members.Member, bool) {
-	m, ok := p.cluster.Member(p.controller(id))
+func (bus *Bus) Member(id uint64) (members.Member, bool) {
+	m, ok := bus.cluster.Member(bus.controller(id))
 	m.ID = id
 	return m, ok
 }
 
 // Reconnect calls [Cluster.Reconnect] for the controller of a replica.
-func (p *Port) Reconnect(id uint64) { p.cluster.Reconnect(p.controller(id)) }
+func (bus *Bus) Reconnect(id uint64) { bus.cluster.Reconnect(bus.controller(id)) }
 
 // controller returns the id of the controller that has a replica.
-func (p *Port) controller(id uint64) uint64 {
-	if p.ownIncarnation() == 0 {
+func (bus *Bus) controller(id uint64) uint64 {
+	if bus.ownIncarnation() == 0 {
 		return id
 	}
-	if long, ok := p.cluster.ports.longIDs.Load(id & shortMask); ok {
+	if long, ok := bus.cluster.buses.longIDs.Load(id & shortMask); ok {
 		return long.(uint64)
 	}
 	return id & shortMask
@@ -314,24 +316,24 @@ func (p *Port) controller(id uint64) uint64 {
 // OnChange registers the function that is called after a change of the members, on a
 // goroutine of this package and without any lock. Changes in quick succession may cause
 // one call.
-func (p *Port) OnChange(fn func()) { p.onChange.Store(&fn) }
+func (bus *Bus) OnChange(fn func()) { bus.onChange.Store(&fn) }
 
 // OnDown registers the function that is called when a connection to a peer broke or could
 // not be established, so that frames of that class may be lost. It is called without any
 // lock, on the goroutine that sends to that peer, and blocks it.
-func (p *Port) OnDown(fn func(id uint64, class Class)) { p.onDown.Store(&fn) }
+func (bus *Bus) OnDown(fn func(id uint64, class Class)) { bus.onDown.Store(&fn) }
 
 // down calls the function registered with OnDown.
-func (p *Port) down(controller uint64, class Class) {
-	fn, id := p.onDown.Load(), p.replicaAt(controller)
-	if fn != nil && id != 0 && p.ctx.Err() == nil {
+func (bus *Bus) down(controller uint64, class Class) {
+	fn, id := bus.onDown.Load(), bus.replicaAt(controller)
+	if fn != nil && id != 0 && bus.ctx.Err() == nil {
 		(*fn)(id, class)
 	}
 }
 
 // replicaAt returns the id of a controller's replica, or 0 if it has none.
-func (p *Port) replicaAt(controller uint64) uint64 {
-	incarnations := p.replicas.Load()
+func (bus *Bus) replicaAt(controller uint64) uint64 {
+	incarnations := bus.replicas.Load()
 	if incarnations == nil {
 		return controller
 	}
@@ -346,23 +348,23 @@ func (p *Port) replicaAt(controller uint64) uint64 {
 // at most [MaxFrame] bytes and must not change afterwards. Send returns false if the frame will certainly not be sent:
 // the peer is unknown or was unreachable a moment ago, or its queue is full. A result of true does not guarantee
 // delivery. Bulk is for streams only.
-func (p *Port) Send(to uint64, class Class, kind byte, body []byte) bool {
-	return p.SendJoined(to, class, kind, nil, body)
+func (bus *Bus) Send(to uint64, class Class, kind byte, body []byte) bool {
+	return bus.SendJoined(to, class, kind, nil, body)
 }
 
-// SendJoined is [Port.Send] of a body that consists of first and second. It copies first, so the caller may reuse
+// SendJoined is [Bus.Send] of a body that consists of first and second. It copies first, so the caller may reuse
 // that memory at once.
-func (p *Port) SendJoined(to uint64, class Class, kind byte, first, second []byte) bool {
+func (bus *Bus) SendJoined(to uint64, class Class, kind byte, first, second []byte) bool {
 	checkKind(kind)
 	if class >= Bulk || len(first)+len(second) > MaxFrame {
 		return false
 	}
-	l := p.cluster.links.to(p.controller(to), class)
+	l := bus.cluster.links.to(bus.controller(to), class)
 	if l == nil {
-		p.cluster.stats[class].dropped.Add(1)
+		bus.cluster.stats[class].dropped.Add(1)
 		return false
 	}
-	f := frame{to: p.address(to), kind: kind, body: second}
+	f := frame{to: bus.address(to), kind: kind, body: second}
 	if len(first) > 0 {
 		f.buffer = copyToBuffer(first)
 		if second == nil {
@@ -375,8 +377,8 @@ func (p *Port) SendJoined(to uint64, class Class, kind byte, first, second []byt
 }
 
 // Backlog returns the bytes that are queued for a peer, by all shards.
-func (p *Port) Backlog(to uint64, class Class) int {
-	l := p.cluster.links.to(p.controller(to), class)
+func (bus *Bus) Backlog(to uint64, class Class) int {
+	l := bus.cluster.links.to(bus.controller(to), class)
 	if l == nil {
 		return 0
 	}
@@ -387,9 +389,9 @@ func (p *Port) Backlog(to uint64, class Class) int {
 
 // Congested reports whether frames of class Log wait for the connection to a peer. If so, unacknowledged frames are
 // probably late, not lost, and retransmissions would delay all others further.
-func (p *Port) Congested(to uint64) bool { return p.Backlog(to, Log) > congestedBytes }
+func (bus *Bus) Congested(to uint64) bool { return bus.Backlog(to, Log) > congestedBytes }
 
-// frameAddress identifies the sending and the receiving replica of a frame. On the Port of shard 0 it is
+// frameAddress identifies the sending and the receiving replica of a frame. On the Bus of shard 0 it is
 // zero, and not sent.
 type frameAddress struct {
 	shard uint16
@@ -400,12 +402,12 @@ type frameAddress struct {
 // addressLen is the length of an address on the wire, with the kind that follows it.
 const addressLen = 2 + 2 + 2 + 1
 
-func (p *Port) address(to uint64) frameAddress {
-	own := p.ownIncarnation()
+func (bus *Bus) address(to uint64) frameAddress {
+	own := bus.ownIncarnation()
 	if own == 0 {
-		return frameAddress{shard: p.shard, from: p.attempt}
+		return frameAddress{shard: bus.shard, from: bus.attempt}
 	}
-	return frameAddress{p.Shard(), own, p.incarnationOf(to)}
+	return frameAddress{bus.Shard(), own, bus.incarnationOf(to)}
 }
 
 // appendHead appends the head of a frame whose body has n bytes, with its address if it has one.
@@ -427,10 +429,10 @@ func (a frameAddress) size() int {
 	return addressLen
 }
 
-// readAddress reads the address of an ADDRESSED frame of n bytes from a controller. It returns the destination Port,
-// the sender, and the kind and length of the inner frame. If the destination is not open here, the Port is a closed one
+// readAddress reads the address of an ADDRESSED frame of n bytes from a controller. It returns the destination Bus,
+// the sender, and the kind and length of the inner frame. If the destination is not open here, the Bus is a closed one
 // without handlers.
-func (c *Cluster) readAddress(r io.Reader, controller uint64, n int) (p *Port, from uint64, kind byte, left int, err error) {
+func (c *Cluster) readAddress(r io.Reader, controller uint64, n int) (bus *Bus, from uint64, kind byte, left int, err error) {
 	if n < addressLen {
 		return nil, 0, 0, 0, protocolError("truncated address")
 	}
@@ -442,41 +444,41 @@ func (c *Cluster) readAddress(r io.Reader, controller uint64, n int) (p *Port, f
 	if shard == 0 {
 		return nil, 0, 0, 0, protocolError("invalid address")
 	}
-	p = c.ports.all()[shard]
+	bus = c.buses.all()[shard]
 	if shard == adoptedShard && to == Adopted {
-		p = c.forAdopted(incarnation)
-	} else if p != nil && (p.incarnation != to || p.ofAnotherAttempt(incarnation)) {
-		p = nil
+		bus = c.forAdopted(incarnation)
+	} else if bus != nil && (bus.incarnation != to || bus.ofAnotherAttempt(incarnation)) {
+		bus = nil
 	}
-	if p == nil {
-		p = &Port{cluster: c, shard: shard, incarnation: to, closed: true}
+	if bus == nil {
+		bus = &Bus{cluster: c, shard: shard, incarnation: to, closed: true}
 	}
 	if to == 0 {
-		return p, controller, b[6], n - len(b), nil
+		return bus, controller, b[6], n - len(b), nil
 	}
-	c.ports.noteID(controller)
-	return p, ReplicaID(controller, incarnation), b[6], n - len(b), nil
+	c.buses.noteID(controller)
+	return bus, ReplicaID(controller, incarnation), b[6], n - len(b), nil
 }
 
-// ofAnotherAttempt reports whether the sender in an address is in another metadata group than p. Controllers that
+// ofAnotherAttempt reports whether the sender in an address is in another metadata group than bus. Controllers that
 // start in a cluster with shards have no attempt.
-func (p *Port) ofAnotherAttempt(from uint16) bool {
-	return p.attempt != 0 && from != 0 && from != p.attempt
+func (bus *Bus) ofAnotherAttempt(from uint16) bool {
+	return bus.attempt != 0 && from != 0 && from != bus.attempt
 }
 
-// begin reports whether a handler may run. If so, the caller calls p.running.Done afterwards.
-func (p *Port) begin() bool {
-	p.mu.RLock()
-	defer p.mu.RUnlock()
-	if !p.closed {
-		p.running.Add(1)
+// begin reports whether a handler may run. If so, the caller calls bus.running.Done afterwards.
+func (bus *Bus) begin() bool {
+	bus.mu.RLock()
+	defer bus.mu.RUnlock()
+	if !bus.closed {
+		bus.running.Add(1)
 	}
-	return !p.closed
+	return !bus.closed
 }
 
 // unknownLimit is the longest accepted body of a kind without handler.
-func (p *Port) unknownLimit() int {
-	if p.isOnlyShard() {
+func (bus *Bus) unknownLimit() int {
+	if bus.isOnlyShard() {
 		return DefaultLimit
 	}
 	return MaxFrame // the replica may have left a moment ago
@@ -491,31 +493,31 @@ func (p *Port) unknownLimit() int {
 //
 // fn may keep the body, which has its own memory: raft keeps entries without copying them.
 // Frames of a kind without handler are dropped and counted, as a newer release may send them.
-func (p *Port) Handle(kind byte, fn func(from uint64, body []byte), options ...HandleOption) {
+func (bus *Bus) Handle(kind byte, fn func(from uint64, body []byte), options ...HandleOption) {
 	checkKind(kind)
-	p.frames[kind].Store(&frameHandler{limit: limitOf(options), fn: fn})
+	bus.frames[kind].Store(&frameHandler{limit: limitOf(options), fn: fn})
 }
 
-// MaxBorrowed is the length in bytes up to which [Port.HandleBorrowed] reuses the memory of a body.
+// MaxBorrowed is the length in bytes up to which [Bus.HandleBorrowed] reuses the memory of a body.
 const MaxBorrowed = 64 << 10
 
 var borrowedBodies = sync.Pool{New: func() any { return new([MaxBorrowed]byte) }}
 
-// HandleBorrowed is [Port.Handle] for a handler that keeps no part of a body of up to [MaxBorrowed] bytes. Such
+// HandleBorrowed is [Bus.Handle] for a handler that keeps no part of a body of up to [MaxBorrowed] bytes. Such
 // frames make no garbage.
-func (p *Port) HandleBorrowed(kind byte, fn func(from uint64, body []byte), options ...HandleOption) {
+func (bus *Bus) HandleBorrowed(kind byte, fn func(from uint64, body []byte), options ...HandleOption) {
 	checkKind(kind)
-	p.frames[kind].Store(&frameHandler{limit: limitOf(options), fn: fn, borrows: true})
+	bus.frames[kind].Store(&frameHandler{limit: limitOf(options), fn: fn, borrows: true})
 }
 
 // readFrame reads a body of n bytes, and calls the handler of its kind.
-func (p *Port) readFrame(r *bufio.Reader, from uint64, kind byte, n int) error {
-	handler := p.frames[kind].Load()
+func (bus *Bus) readFrame(r *bufio.Reader, from uint64, kind byte, n int) error {
+	handler := bus.frames[kind].Load()
 	if handler == nil {
-		if n > p.unknownLimit() {
+		if n > bus.unknownLimit() {
 			return protocolError("frame of unknown kind exceeds the limit")
 		}
-		p.cluster.unknown.Add(1)
+		bus.cluster.unknown.Add(1)
 		_, err := r.Discard(n)
 		return unexpectedEOF(err)
 	}
@@ -535,21 +537,21 @@ func (p *Port) readFrame(r *bufio.Reader, from uint64, kind byte, n int) error {
 	if err != nil {
 		return unexpectedEOF(err)
 	}
-	p.mu.RLock()
-	defer p.mu.RUnlock()
-	if !p.closed {
+	bus.mu.RLock()
+	defer bus.mu.RUnlock()
+	if !bus.closed {
 		handler.fn(from, body)
 	}
 	return nil
 }
 
-// handlerContext returns the context for a handler. It ends when p closes, or after the caller's timeout, which is in
+// handlerContext returns the context for a handler. It ends when bus closes, or after the caller's timeout, which is in
 // milliseconds; 0 means no timeout.
-func (p *Port) handlerContext(timeout uint32) (context.Context, context.CancelFunc) {
+func (bus *Bus) handlerContext(timeout uint32) (context.Context, context.CancelFunc) {
 	if timeout == 0 {
-		return p.ctx, func() {}
+		return bus.ctx, func() {}
 	}
-	return context.WithTimeout(p.ctx, time.Duration(timeout)*time.Millisecond)
+	return context.WithTimeout(bus.ctx, time.Duration(timeout)*time.Millisecond)
 }
 
 // Replica identifies an engine's replica in a cluster with several shards. The controllers decide
