@@ -17,37 +17,6 @@ import (
 	"github.com/attunekv/attune/internal/transport/rawio"
 )
 
-const readSize = 64 << 10
-
-// Limit sets the longest accepted body of a kind, in bytes, instead of [DefaultLimit]. A
-// peer that sends a longer one is disconnected.
-func Limit(bytes int) HandleOption {
-	return func(limit *int) { *limit = min(bytes, MaxFrame) }
-}
-
-// HandleOption is an option of a handler.
-type HandleOption func(limit *int)
-
-func limitOf(options []HandleOption) int {
-	limit := DefaultLimit
-	for _, o := range options {
-		o(&limit)
-	}
-	return limit
-}
-
-func checkKind(kind byte) {
-	if kind < MinKind {
-		panic(fmt.Sprintf("cluster: kind %d is reserved", kind))
-	}
-}
-
-type frameHandler struct {
-	limit   int
-	fn      func(from uint64, body []byte)
-	borrows bool // see [Bus.HandleBorrowed]
-}
-
 // accept serves the peer port until it is closed.
 func (c *Cluster) accept() {
 	wait := time.Duration(0)
@@ -190,14 +159,6 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 	return h, nil
 }
 
-// hop returns the id of the controller at the other end of an accepted TCP connection: the peer, or its relay.
-func (c *Cluster) hop(conn *socket, h hello) uint64 {
-	if conn.relay == "" {
-		return h.from
-	}
-	return c.members.IDOf(conn.relay)
-}
-
 // read reads frames until the connection ends.
 func (c *Cluster) read(conn *socket, h hello) error {
 	r := bufio.NewReaderSize(conn, readSize)
@@ -243,11 +204,4 @@ func (c *Cluster) read(conn *socket, h hello) error {
 		st.framesIn.Add(1)
 		st.bytesIn.Add(uint64(frameHead + size))
 	}
-}
-
-// waitClosed returns when either side closes a connection on which the peer has nothing to send, or
-// when the peer sends something nevertheless.
-func waitClosed(conn net.Conn) {
-	var b [1]byte
-	conn.Read(b[:])
 }

@@ -47,10 +47,6 @@ func parseAdmission(b []byte) (a Admission, err error) {
 	return a, nil
 }
 
-// ErrEnded stops a controller without a data directory whose cluster can elect no leader any more. As long as the
-// controller announces that cluster, its peers found no new one. So it must start over.
-var ErrEnded = errors.New("the cluster has lost its leader for good")
-
 // Enter returns the Admission of the cluster that this controller is to belong to. Either a live member sends the
 // Admission in response to a call of the given kind, or this controller is to bootstrap a cluster: then the Admission
 // is random and founded is true. The caller continues with [Cluster.SetCluster]. Enter returns the same errors as
@@ -110,3 +106,22 @@ func (bus *Bus) Ask(ctx context.Context, kind byte, request []byte) (a Admission
 	}
 	return a, err
 }
+
+// Replica identifies an engine's replica in a cluster with several shards. The controllers decide
+// which of them hold a shard.
+type Replica struct {
+	ID        uint64    // see [ReplicaID]
+	Admission Admission // the Admission of its controller
+	// InitialMembers are the names of the initial replicas, by id, if this one is among them; nil if it joins later.
+	// All of them start at the time Founded, in unix milliseconds. At levels with a leader, the replica that has First
+	// set campaigns.
+	InitialMembers map[uint64]string
+	Founded        int64
+	First          bool
+	// Returns means that this replica has run before: it must not start without its data.
+	Returns bool
+}
+
+// ErrForgotten is returned when a [Replica] with Returns set cannot start because its files are missing. Its peers rely
+// on the writes that it has acknowledged, so the controller needs a new incarnation for the shard.
+var ErrForgotten = errors.New("the files of this replica are missing or incomplete")

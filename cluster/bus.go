@@ -1,20 +1,12 @@
 package cluster
 
 import (
-	"bufio"
 	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/attunekv/attune/cluster/members"
-	"github.com/attunekv/attune/internal/transport/wire"
 )
 
 // Bus connects the replicas of one shard: their frames, calls and streams have handlers of
@@ -45,32 +37,9 @@ type Bus struct {
 	running sync.WaitGroup
 }
 
-// These constants define the id of a replica. A controller that gives a shard up and receives it again has lost the
-// writes that its previous replica acknowledged, so the new replica needs another id. Its incarnation number is part of
-// that id.
-const (
-	incarnationShift = 48
-	maxIncarnation   = 1<<15 - 1
-	shortMask        = 1<<incarnationShift - 1
-)
-
-// metadataShard is the number of the metadata group's Bus.
-const metadataShard = 1<<16 - 1
-
 // MinOwnKind is the first kind of calls and streams between controllers themselves, on the Bus of
 // shard 0. Engines use the kinds below.
 const MinOwnKind = 8 * MinKind
-
-// ReplicaID returns the id of a controller's replica in an incarnation, counted from 1.
-func ReplicaID(controller uint64, incarnation uint16) uint64 {
-	if incarnation == Adopted {
-		return controller
-	}
-	return uint64(incarnation)<<incarnationShift | controller&shortMask
-}
-
-// IncarnationOf returns the incarnation in the id of a replica. That of an [Adopted] replica has none.
-func IncarnationOf(replicaID uint64) uint16 { return uint16(replicaID >> incarnationShift) }
 
 // buses are the open Buses, except that of the Cluster. That of the only shard stays at 0 when it is adopted.
 type buses struct {
@@ -117,39 +86,6 @@ func (bs *buses) noteID(controller uint64) {
 	}
 }
 
-// OpenBus opens the Bus of the local replica of a shard, whose number is at least 1. replicas maps each controller
-// that holds the shard to the incarnation of its replica; see [Bus.SetReplicas]. The caller closes the Bus.
-func (c *Cluster) OpenBus(shard uint16, replicas map[uint64]uint16) (*Bus, error) {
-	bus := newBus(c, shard, replicas[c.o.ID])
-	switch {
-	case shard == adoptedShard && bus.incarnation == Adopted:
-		bus.shard, bus.incarnation = 0, 0
-	case shard == 0 || shard == metadataShard || bus.incarnation == 0 || bus.incarnation > maxIncarnation:
-		bus.cancel()
-		return nil, fmt.Errorf("no replica of shard %d in incarnation %d is possible", shard, bus.incarnation)
-	}
-	bus.callees[callLeave].Store(&callHandler{DefaultLimit, bus.handleLeave})
-	bus.SetReplicas(replicas)
-	return c.buses.add(bus)
-}
-
-// OpenMetadata opens the Bus of the engine that stores the placement of shards. Its members are
-// all controllers, under their own ids. The caller closes it.
-//
-// Each attempt to reshard has a metadata group of its own, with the same members. attempt, unless it is 0, tells the
-// groups apart: frames of another attempt, which the network may deliver late, are dropped.
-func (c *Cluster) OpenMetadata(attempt uint16) (*Bus, error) {
-	bus := newBus(c, metadataShard, 0)
-	bus.attempt = attempt
-	return c.buses.add(bus)
-}
-
-func newBus(c *Cluster, shard, incarnation uint16) *Bus {
-	p := &Bus{cluster: c, shard: shard, incarnation: incarnation}
-	p.ctx, p.cancel = context.WithCancel(c.life.ctx)
-	return p
-}
-
 // isOnlyShard reports whether bus is the Bus of a cluster with one shard. Then leaving, closing and readiness of its
 // engine apply to the whole controller.
 func (bus *Bus) isOnlyShard() bool { return bus.Shard() == 0 && !bus.cluster.Sharded() }
@@ -162,83 +98,6 @@ func (bus *Bus) Obsolete() bool {
 
 // Retire records that the shard has no keys any more, and all of its replicas are closed.
 func (bus *Bus) Retire() { bus.retired.Store(true) }
-
-// Leave announces a departure. In a cluster with one shard it calls [Cluster.Leave]. Otherwise it notifies the other
-// replicas that this one leaves, while its controller stays.
-func (bus *Bus) Leave(ctx context.Context) error { return bus.leave(ctx, false) }
-
-// Stop is Leave for a member that keeps its data, and may return with it.
-func (bus *Bus) Stop(ctx context.Context) error { return bus.leave(ctx, true) }
-
-func (bus *Bus) leave(ctx context.Context, keepsData bool) error {
-	switch {
-	case bus.isOnlyShard():
-		return bus.cluster.leave(ctx, keepsData)
-	case bus.ownIncarnation() == 0:
-		return nil // its members are the controllers
-	}
-	var notifying sync.WaitGroup
-	for _, m := range bus.Members() {
-		if m.Alive && !m.Self {
-			notifying.Go(func() { _, _ = bus.call(ctx, m.ID, callLeave, wire.AppendFlag(nil, keepsData)) }) // not retried if a peer misses it
-		}
-	}
-	notifying.Wait()
-	return context.Cause(ctx)
-}
-
-// handleLeave handles the call of a replica that leaves.
-func (bus *Bus) handleLeave(_ context.Context, from uint64, request []byte) ([]byte, error) {
-	bus.left.Store(from, announced(request))
-	bus.cluster.members.Changed()
-	return nil, nil
-}
-
-// noteConnected clears the leave announcements of a controller's replicas, because the controller has opened a new
-// connection: gossip may have missed its restart.
-func (c *Cluster) noteConnected(controller uint64) {
-	for _, bus := range c.buses.all() {
-		if incarnations := bus.replicas.Load(); incarnations != nil {
-			if _, had := bus.left.LoadAndDelete(ReplicaID(controller, (*incarnations)[controller])); had {
-				c.members.Changed()
-			}
-		}
-	}
-}
-
-// Close stops calling handlers, and waits for running ones. Handlers that wait for the caller must be unblocked first.
-// In a cluster with one shard it calls [Cluster.Close].
-func (bus *Bus) Close() error {
-	if bus.isOnlyShard() {
-		return bus.cluster.Close()
-	}
-	bus.cancel()
-	bus.mu.Lock()
-	bus.closed = true
-	bus.mu.Unlock()
-	bus.running.Wait()
-	bus.cluster.buses.remove(bus)
-	return nil
-}
-
-// SetReady calls [Cluster.SetReady] in a cluster with one shard. With several shards it does nothing, as the controller
-// itself announces whether it serves clients.
-func (bus *Bus) SetReady(ready bool) {
-	if bus.isOnlyShard() {
-		bus.cluster.SetReady(ready)
-	}
-}
-
-// SetReplicas sets the controllers that hold the shard, this one included, and their incarnations. Any
-// other replica can send and gets responses, but is not a Member.
-func (bus *Bus) SetReplicas(incarnations map[uint64]uint16) {
-	incarnations = maps.Clone(incarnations)
-	for id := range incarnations {
-		bus.cluster.buses.noteID(id)
-	}
-	bus.replicas.Store(&incarnations)
-	bus.cluster.members.Changed()
-}
 
 // Shard returns the number of the shard.
 func (bus *Bus) Shard() uint16 {
@@ -253,51 +112,6 @@ func (bus *Bus) IsMetadata() bool { return bus.shard == metadataShard }
 
 // Cluster returns the cluster that bus belongs to.
 func (bus *Bus) Cluster() *Cluster { return bus.cluster }
-
-// WallClock returns [Cluster.WallClock].
-func (bus *Bus) WallClock() time.Time { return bus.cluster.WallClock() }
-
-// Members returns the controllers that hold the shard, ordered by name, including this one and dead ones. Each has the
-// id of its replica, and its Expect is at most the number of these members.
-func (bus *Bus) Members() []members.Member {
-	all := bus.cluster.Members()
-	incarnations := bus.replicas.Load()
-	if incarnations == nil {
-		return all
-	}
-	held, unknown := all[:0], maps.Clone(*incarnations)
-	for _, m := range all {
-		if incarnation := (*incarnations)[m.ID]; incarnation != 0 {
-			delete(unknown, m.ID)
-			since := bus.cluster.members.AliveSince(m.ID)
-			m.ID = ReplicaID(m.ID, incarnation)
-			// A controller's leaving does not mean that a peer has the data of its replica: only the replica's own
-			// announcement means that. A replica that keeps its data rejoins when its controller restarts.
-			m.Left, m.Stopped, m.ForGood, m.Unheard = false, false, false, false
-			if d, left := bus.left.Load(m.ID); left && d.(members.Departure).At.After(since) {
-				m.Alive, m.Ready, m.Left = false, false, true
-				m.Stopped, m.Died = d.(members.Departure).KeepsData, d.(members.Departure).At
-			}
-			held = append(held, m)
-		}
-	}
-	// Gossip knows nothing of a controller that was cut off before this one started. Its replica must be listed
-	// nevertheless, or tombstones would be collected without it.
-	for _, id := range slices.Sorted(maps.Keys(unknown)) {
-		held = append(held, members.Member{Name: bus.cluster.members.Describe(id), ID: ReplicaID(id, unknown[id]), Cluster: bus.cluster.Hash()})
-	}
-	for i := range held {
-		held[i].Expect = min(held[i].Expect, len(held))
-	}
-	return held
-}
-
-// Member returns the controller that has the replica with an id, dead or alive.
-func (bus *Bus) Member(id uint64) (members.Member, bool) {
-	m, ok := bus.cluster.Member(bus.controller(id))
-	m.ID = id
-	return m, ok
-}
 
 // Reconnect calls [Cluster.Reconnect] for the controller of a replica.
 func (bus *Bus) Reconnect(id uint64) { bus.cluster.Reconnect(bus.controller(id)) }
@@ -344,128 +158,6 @@ func (bus *Bus) replicaAt(controller uint64) uint64 {
 	return ReplicaID(controller, incarnation)
 }
 
-// Send queues a frame for a peer, and never blocks. kind is at least [MinKind]. Send takes ownership of body, which has
-// at most [MaxFrame] bytes and must not change afterwards. Send returns false if the frame will certainly not be sent:
-// the peer is unknown or was unreachable a moment ago, or its queue is full. A result of true does not guarantee
-// delivery. Bulk is for streams only.
-func (bus *Bus) Send(to uint64, class Class, kind byte, body []byte) bool {
-	return bus.SendJoined(to, class, kind, nil, body)
-}
-
-// SendJoined is [Bus.Send] of a body that consists of first and second. It copies first, so the caller may reuse
-// that memory at once.
-func (bus *Bus) SendJoined(to uint64, class Class, kind byte, first, second []byte) bool {
-	checkKind(kind)
-	if class >= Bulk || len(first)+len(second) > MaxFrame {
-		return false
-	}
-	l := bus.cluster.links.to(bus.controller(to), class)
-	if l == nil {
-		bus.cluster.stats[class].dropped.Add(1)
-		return false
-	}
-	f := frame{to: bus.address(to), kind: kind, body: second}
-	if len(first) > 0 {
-		f.buffer = copyToBuffer(first)
-		if second == nil {
-			f.body = *f.buffer
-		} else {
-			f.prefix = *f.buffer
-		}
-	}
-	return l.send(f)
-}
-
-// Backlog returns the bytes that are queued for a peer, by all shards.
-func (bus *Bus) Backlog(to uint64, class Class) int {
-	l := bus.cluster.links.to(bus.controller(to), class)
-	if l == nil {
-		return 0
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.bytes
-}
-
-// Congested reports whether frames of class Log wait for the connection to a peer. If so, unacknowledged frames are
-// probably late, not lost, and retransmissions would delay all others further.
-func (bus *Bus) Congested(to uint64) bool { return bus.Backlog(to, Log) > congestedBytes }
-
-// frameAddress identifies the sending and the receiving replica of a frame. On the Bus of shard 0 it is
-// zero, and not sent.
-type frameAddress struct {
-	shard uint16
-	// from and to are incarnations. The metadata group has none: there from is the attempt, and to is 0.
-	from, to uint16
-}
-
-// addressLen is the length of an address on the wire, with the kind that follows it.
-const addressLen = 2 + 2 + 2 + 1
-
-func (bus *Bus) address(to uint64) frameAddress {
-	own := bus.ownIncarnation()
-	if own == 0 {
-		return frameAddress{shard: bus.shard, from: bus.attempt}
-	}
-	return frameAddress{bus.Shard(), own, bus.incarnationOf(to)}
-}
-
-// appendHead appends the head of a frame whose body has n bytes, with its address if it has one.
-func (a frameAddress) appendHead(b []byte, kind byte, n int) []byte {
-	if a.shard == 0 {
-		return appendHead(b, kind, n)
-	}
-	b = appendHead(b, kindAddressed, addressLen+n)
-	b = binary.LittleEndian.AppendUint16(b, a.shard)
-	b = binary.LittleEndian.AppendUint16(b, a.from)
-	b = binary.LittleEndian.AppendUint16(b, a.to)
-	return append(b, kind)
-}
-
-func (a frameAddress) size() int {
-	if a.shard == 0 {
-		return 0
-	}
-	return addressLen
-}
-
-// readAddress reads the address of an ADDRESSED frame of n bytes from a controller. It returns the destination Bus,
-// the sender, and the kind and length of the inner frame. If the destination is not open here, the Bus is a closed one
-// without handlers.
-func (c *Cluster) readAddress(r io.Reader, controller uint64, n int) (bus *Bus, from uint64, kind byte, left int, err error) {
-	if n < addressLen {
-		return nil, 0, 0, 0, protocolError("truncated address")
-	}
-	b, err := readFixed(r, addressLen)
-	if err != nil {
-		return nil, 0, 0, 0, unexpectedEOF(err)
-	}
-	shard, incarnation, to := binary.LittleEndian.Uint16(b), binary.LittleEndian.Uint16(b[2:]), binary.LittleEndian.Uint16(b[4:])
-	if shard == 0 {
-		return nil, 0, 0, 0, protocolError("invalid address")
-	}
-	bus = c.buses.all()[shard]
-	if shard == adoptedShard && to == Adopted {
-		bus = c.forAdopted(incarnation)
-	} else if bus != nil && (bus.incarnation != to || bus.ofAnotherAttempt(incarnation)) {
-		bus = nil
-	}
-	if bus == nil {
-		bus = &Bus{cluster: c, shard: shard, incarnation: to, closed: true}
-	}
-	if to == 0 {
-		return bus, controller, b[6], n - len(b), nil
-	}
-	c.buses.noteID(controller)
-	return bus, ReplicaID(controller, incarnation), b[6], n - len(b), nil
-}
-
-// ofAnotherAttempt reports whether the sender in an address is in another metadata group than bus. Controllers that
-// start in a cluster with shards have no attempt.
-func (bus *Bus) ofAnotherAttempt(from uint16) bool {
-	return bus.attempt != 0 && from != 0 && from != bus.attempt
-}
-
 // begin reports whether a handler may run. If so, the caller calls bus.running.Done afterwards.
 func (bus *Bus) begin() bool {
 	bus.mu.RLock()
@@ -484,67 +176,6 @@ func (bus *Bus) unknownLimit() int {
 	return MaxFrame // the replica may have left a moment ago
 }
 
-// Handle registers the handler for frames of a kind, which is at least [MinKind]. fn runs
-// on the goroutine that reads the connection. So frames of one connection are handled in
-// order, and a slow handler delays only the same class of the same sender. After a reconnect
-// the last frames of the old connection may be handled concurrently with the first of the
-// new one. On Linux the sender closes a connection when fn, or this process, blocks it for
-// five seconds.
-//
-// fn may keep the body, which has its own memory: raft keeps entries without copying them.
-// Frames of a kind without handler are dropped and counted, as a newer release may send them.
-func (bus *Bus) Handle(kind byte, fn func(from uint64, body []byte), options ...HandleOption) {
-	checkKind(kind)
-	bus.frames[kind].Store(&frameHandler{limit: limitOf(options), fn: fn})
-}
-
-// MaxBorrowed is the length in bytes up to which [Bus.HandleBorrowed] reuses the memory of a body.
-const MaxBorrowed = 64 << 10
-
-var borrowedBodies = sync.Pool{New: func() any { return new([MaxBorrowed]byte) }}
-
-// HandleBorrowed is [Bus.Handle] for a handler that keeps no part of a body of up to [MaxBorrowed] bytes. Such
-// frames make no garbage.
-func (bus *Bus) HandleBorrowed(kind byte, fn func(from uint64, body []byte), options ...HandleOption) {
-	checkKind(kind)
-	bus.frames[kind].Store(&frameHandler{limit: limitOf(options), fn: fn, borrows: true})
-}
-
-// readFrame reads a body of n bytes, and calls the handler of its kind.
-func (bus *Bus) readFrame(r *bufio.Reader, from uint64, kind byte, n int) error {
-	handler := bus.frames[kind].Load()
-	if handler == nil {
-		if n > bus.unknownLimit() {
-			return protocolError("frame of unknown kind exceeds the limit")
-		}
-		bus.cluster.unknown.Add(1)
-		_, err := r.Discard(n)
-		return unexpectedEOF(err)
-	}
-	if n > handler.limit {
-		return protocolError(fmt.Sprintf("frame of kind %d has %d bytes, limit is %d", kind, n, handler.limit))
-	}
-	var body []byte
-	var err error
-	if handler.borrows && n <= MaxBorrowed {
-		buf := borrowedBodies.Get().(*[MaxBorrowed]byte)
-		defer borrowedBodies.Put(buf)
-		body = buf[:n:n]
-		_, err = io.ReadFull(r, body)
-	} else {
-		body, err = readBody(r, n)
-	}
-	if err != nil {
-		return unexpectedEOF(err)
-	}
-	bus.mu.RLock()
-	defer bus.mu.RUnlock()
-	if !bus.closed {
-		handler.fn(from, body)
-	}
-	return nil
-}
-
 // handlerContext returns the context for a handler. It ends when bus closes, or after the caller's timeout, which is in
 // milliseconds; 0 means no timeout.
 func (bus *Bus) handlerContext(timeout uint32) (context.Context, context.CancelFunc) {
@@ -554,21 +185,14 @@ func (bus *Bus) handlerContext(timeout uint32) (context.Context, context.CancelF
 	return context.WithTimeout(bus.ctx, time.Duration(timeout)*time.Millisecond)
 }
 
-// Replica identifies an engine's replica in a cluster with several shards. The controllers decide
-// which of them hold a shard.
-type Replica struct {
-	ID        uint64    // see [ReplicaID]
-	Admission Admission // the Admission of its controller
-	// InitialMembers are the names of the initial replicas, by id, if this one is among them; nil if it joins later.
-	// All of them start at the time Founded, in unix milliseconds. At levels with a leader, the replica that has First
-	// set campaigns.
-	InitialMembers map[uint64]string
-	Founded        int64
-	First          bool
-	// Returns means that this replica has run before: it must not start without its data.
-	Returns bool
-}
+// IsAdopted reports whether the engine on bus began as the only shard, and is a replica of shard 1 by now.
+func (bus *Bus) IsAdopted() bool { return bus.shard == 0 && bus.replicas.Load() != nil }
 
-// ErrForgotten is returned when a [Replica] with Returns set cannot start because its files are missing. Its peers rely
-// on the writes that it has acknowledged, so the controller needs a new incarnation for the shard.
-var ErrForgotten = errors.New("the files of this replica are missing or incomplete")
+// ownIncarnation returns the incarnation of the local replica. It is 0 if the replicas are named by their controllers, and all
+// controllers have one.
+func (bus *Bus) ownIncarnation() uint16 {
+	if bus.IsAdopted() {
+		return Adopted
+	}
+	return bus.incarnation
+}

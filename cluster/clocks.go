@@ -1,8 +1,6 @@
 package cluster
 
 import (
-	"maps"
-	"slices"
 	"sync"
 	"time"
 )
@@ -26,25 +24,4 @@ func (c *clocks) note(id uint64, ahead time.Duration) {
 	}
 	readings := append(c.byID[id], ahead)
 	c.byID[id] = readings[max(len(readings)-readingsKept, 0):]
-}
-
-// ClockAhead returns how far this controller's wall clock is ahead of the median of the clocks of all live controllers. Of two
-// clocks, each is off by half their difference. It is 0 until some peer's clock is known.
-func (c *Cluster) ClockAhead() time.Duration {
-	live := make(map[uint64]bool)
-	for _, m := range c.Members() {
-		live[m.ID] = m.Alive
-	}
-	c.clocks.mu.Lock()
-	defer c.clocks.mu.Unlock()
-	maps.DeleteFunc(c.clocks.byID, func(id uint64, _ []time.Duration) bool { return !live[id] })
-	offsets := []time.Duration{0}
-	for _, readings := range c.clocks.byID {
-		if len(readings) == readingsKept {
-			offsets = append(offsets, slices.Max(readings))
-		}
-	}
-	slices.Sort(offsets)
-	n := len(offsets)
-	return -(offsets[(n-1)/2]/2 + offsets[n/2]/2)
 }

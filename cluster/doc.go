@@ -13,27 +13,41 @@
 //
 // # Parts
 //
-// A [Cluster] consists of these parts. Each uses only those before it, and none knows the Cluster.
+// Package members has the table of the peers, dead ones included. The other parts of a [Cluster] follow. Each uses
+// only those before it, and none knows the Cluster.
 //
-//	lifetime   the goroutines, and their shutdown       lifetime.go
-//	identity   this controller, and its peer checks     identity.go, kind.go, undecided.go, handshake.go, secure.go
-//	members    its peers, dead ones included            package members; membership.go, leave.go
-//	faults     injected faults of network and clock     fault.go, degradation.go
+//	formats    frames, ids and errors                   wire.go, replica_id.go, code.go, errors.go, rejection.go
+//	basics     goroutines, sockets and counters         lifetime.go, socket.go, network.go, buffers.go, limit.go, stats.go
+//	identity   this controller, and its peer checks     options.go, identity.go, degradation.go, kind.go, self.go,
+//	                                                    secure.go, handshake.go
+//	faults     injected faults of network and clock     fault.go
 //	conns      the connections that it reads            conns.go
 //	calls      its requests that wait for a response    call.go
-//	requests   the requests of its peers                call.go
-//	bootstrap  its promise to a founder                 bootstrap.go
-//	links      queues, dials and writes                 links.go, link.go
-//	paths      silent peers, and detours to them        path.go, tunnel.go, watch.go
-//	roundTrips the distances between all controllers    round_trips.go, ping.go
+//	requests   the requests of its peers                requests.go
+//	bootstrap  its promise to a founder                 promise.go
+//	paths      silence of peers, and routes to them     path.go
+//	links      queues, dials and writes                 frame.go, links.go, link.go
+//	roundTrips the distances between all controllers    round_trips.go
 //	clocks     how far their wall clocks differ         clocks.go
 //	streams    long responses                           stream.go
-//	discovery  memberlist, and the search for peers     discovery.go, delegate.go, transport.go, keys.go,
-//	                                                    join.go, seed.go, address.go, conflict.go,
-//	                                                    goal.go, knock.go, stranger.go, mismatch.go, release.go
+//	discovery  its state                                keys.go, seeds.go, sightings.go, discovery.go
+//	           exchanges of members with an address     resolve.go, goal.go, knock.go, explain.go, contact.go, answer.go
+//	           controllers that cannot be peers         stranger.go, successor.go, split.go, mismatch.go, release.go,
+//	                                                    conflict.go
+//	           memberlist                               transport.go, delegate.go, gossip.go, address.go
+//	           the search for peers                     join.go, recall.go, add_seed.go
 //
-// The Cluster itself accepts connections and reads their frames (accept.go), and hands each to the
-// [Bus] of its shard (bus.go), which has the handlers. admission.go joins a cluster or founds one.
+// The Cluster (cluster.go) has these parts, and a [Bus] for each shard (bus.go, only_shard.go), which has the
+// handlers (handler.go). The remaining files have what the two do with them.
+//
+//	opening them                        open.go, bus_open.go
+//	frames, calls and streams           bus_frame.go, bus_call.go, bus_stream.go
+//	reading accepted connections        accept.go
+//	joining a cluster, or founding one  undecided.go, bootstrap.go, admission.go
+//	what this controller announces      announce.go, leave.go
+//	what it knows of its peers          membership.go, steady.go, restart.go, ping.go, diagnosis.go
+//	silent peers, and detours to them   watch.go, detour.go, tunnel.go
+//	injecting faults                    inject.go
 //
 // # Wire format
 //

@@ -95,49 +95,6 @@ func (f *Fault) loses() bool {
 	return f.partitions() || (f.Kind == FaultDrop && rand.IntN(100) < f.Percent)
 }
 
-// Inject starts a fault that lasts up to [MaxFault]. It returns f with ID and Until. Start
-// and end are logged.
-func (c *Cluster) Inject(f Fault, lasts time.Duration) (Fault, error) {
-	f, err := c.faults.start(f, lasts)
-	if err == nil && f.partitions() && !f.Silent {
-		// The peers wait for responses to the requests on these connections.
-		c.conns.closeIf(func(p connPeer) bool {
-			carriesResponses := p.class == Calls || p.class == Bulk
-			return p.from != 0 && carriesResponses && f.affects(c.members.NameOf(p.from))
-		})
-	}
-	return f, err
-}
-
-// Faults lists the active faults; a nil Cluster has none. The caller must not modify the result.
-func (c *Cluster) Faults() []Fault {
-	if c == nil {
-		return nil
-	}
-	return c.faults.injected()
-}
-
-// ClearFaults ends all faults.
-func (c *Cluster) ClearFaults() { c.faults.clear() }
-
-// Paused reports whether a fault keeps this controller from responding to clients.
-func (c *Cluster) Paused() bool {
-	return c.faults.active.Load() != nil && slices.ContainsFunc(c.Faults(), func(f Fault) bool { return f.Kind == FaultPause })
-}
-
-// ClockOffset returns by how much faults shift the wall clock. Without faults it costs one
-// pointer load.
-func (c *Cluster) ClockOffset() (sum time.Duration) {
-	for _, f := range c.Faults() {
-		sum += f.Offset
-	}
-	return sum
-}
-
-// WallClock returns the time for everything that depends on the wall clock. Durations are
-// measured with Go's monotonic clock, which faults do not change.
-func (c *Cluster) WallClock() time.Time { return time.Now().Add(c.ClockOffset()) }
-
 // faults are the active faults. Senders and receivers consult them for each message.
 type faults struct {
 	// active is read by hot paths: nil if there are no faults. Its target is never modified.
@@ -334,4 +291,27 @@ func (fs *faults) gossipLost(addr string, anyPort bool) bool {
 		return gossip == addr || (sameHost && fs.partitioned(name))
 	}))
 	return lost
+}
+
+// isolation is the Kind of the partition that implements Isolated. It is the first of the active faults. Operators
+// neither see nor clear it.
+const isolation = "isolation"
+
+func (fs *faults) setIsolated(isolated bool) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	all := fs.injected()
+	if isolated {
+		all = slices.Concat([]Fault{{Kind: isolation}}, all)
+	}
+	fs.setLocked(all)
+}
+
+// injected is list without the isolation.
+func (fs *faults) injected() []Fault {
+	all := fs.list()
+	if len(all) > 0 && all[0].Kind == isolation {
+		return all[1:]
+	}
+	return all
 }

@@ -78,10 +78,6 @@ func (g *gossipKeys) configure(conf *memberlist.Config) {
 	conf.GossipVerifyIncoming, conf.GossipVerifyOutgoing = !g.current.AcceptPlain, !g.current.SendPlain
 }
 
-// SetGossipKeys replaces the keys at run time. A key must be known to all controllers before any controller lists it
-// first. To change from or to plain text, gossip is closed for a moment, which peers do not notice.
-func (c *Cluster) SetGossipKeys(k GossipKeys) { c.discovery.keys.set(k) }
-
 func (g *gossipKeys) set(k GossipKeys) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -55,14 +55,21 @@ func (w *warner) warn(peer, text string, fields ...zap.Field) {
 	}
 }
 
-// ExpectRename announces that all members are about to call [Cluster.ChangeCluster]. They do so at slightly different times,
-// so for some seconds the log reports no second cluster. [Bus.Enter] calls it, too, for a rename that came just before.
-func (c *Cluster) ExpectRename() { c.warnings.renamedAt.Store(new(time.Now())) }
-
 func (w *warner) error(peer, text string, fields ...zap.Field) {
 	at := w.renamedAt.Load()
 	causedByRename := at != nil && time.Since(*at) < renameTakes && strings.Contains(text, neverMerged)
 	if !causedByRename && w.shouldLog(peer, text) {
 		w.log.Error(text, append(fields, zap.String("peer", peer))...)
+	}
+}
+
+// logRejection logs a rejection after a prefix, as a warning unless it ends by itself.
+func (w *warner) logRejection(peer, prefix string, r *rejection) {
+	text := prefix + r.reason
+	passes := r.reason == notMemberYet || strings.Contains(r.reason, obsoleteID)
+	if !passes {
+		w.warn(peer, text)
+	} else if w.shouldLog(peer, text) {
+		w.log.Info(text, zap.String("peer", peer))
 	}
 }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"net"
 	"strings"
@@ -157,13 +158,6 @@ func (ls *links) awaitAndRespond(ctx context.Context, to, id uint64, status byte
 	}
 }
 
-// full reports whether the queue of an open link has no capacity left for a frame.
-func (l *link) full(f frame) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return !l.closed && !l.hasCapacityLocked(f.size())
-}
-
 // dial connects to a peer by its present route, and completes the handshake. It also returns the controller
 // at the other end of the TCP connection: the peer, or its relay.
 func (ls *links) dial(ctx context.Context, id uint64, class Class) (_ net.Conn, hop uint64, _ error) {
@@ -226,4 +220,20 @@ func (ls *links) dialVia(ctx context.Context, id, via uint64, class Class) (net.
 		ls.self.log.Debug("no connection to a peer", zap.String("peer", at.Addr), zap.Stringer("class", class), zap.Error(err))
 	}
 	return nil, err
+}
+
+// openTunnel returns a connection that leads through a peer to the controller with an id.
+func (ls *links) openTunnel(ctx context.Context, peer, id uint64) (net.Conn, error) {
+	conn, err := ls.dialVia(ctx, peer, 0, Bulk)
+	if err != nil {
+		return nil, err
+	}
+	if tcp := tcpOf(conn); tcp != nil {
+		limitUnsent(tcp, congestedBytes) // the tunnel may carry class Log, which needs this limit
+	}
+	if _, err := conn.Write(appendFrame(nil, kindTunnel, nil, binary.LittleEndian.AppendUint64(nil, id))); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return conn, nil
 }

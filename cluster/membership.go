@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -49,4 +50,57 @@ func (c *Cluster) Forget(name string) error {
 		c.links.remove(id)
 	}
 	return err
+}
+
+// SetReplicas sets the controllers that hold the shard, this one included, and their incarnations. Any
+// other replica can send and gets responses, but is not a Member.
+func (bus *Bus) SetReplicas(incarnations map[uint64]uint16) {
+	incarnations = maps.Clone(incarnations)
+	for id := range incarnations {
+		bus.cluster.buses.noteID(id)
+	}
+	bus.replicas.Store(&incarnations)
+	bus.cluster.members.Changed()
+}
+
+// Members returns the controllers that hold the shard, ordered by name, including this one and dead ones. Each has the
+// id of its replica, and its Expect is at most the number of these members.
+func (bus *Bus) Members() []members.Member {
+	all := bus.cluster.Members()
+	incarnations := bus.replicas.Load()
+	if incarnations == nil {
+		return all
+	}
+	held, unknown := all[:0], maps.Clone(*incarnations)
+	for _, m := range all {
+		if incarnation := (*incarnations)[m.ID]; incarnation != 0 {
+			delete(unknown, m.ID)
+			since := bus.cluster.members.AliveSince(m.ID)
+			m.ID = ReplicaID(m.ID, incarnation)
+			// A controller's leaving does not mean that a peer has the data of its replica: only the replica's own
+			// announcement means that. A replica that keeps its data rejoins when its controller restarts.
+			m.Left, m.Stopped, m.ForGood, m.Unheard = false, false, false, false
+			if d, left := bus.left.Load(m.ID); left && d.(members.Departure).At.After(since) {
+				m.Alive, m.Ready, m.Left = false, false, true
+				m.Stopped, m.Died = d.(members.Departure).KeepsData, d.(members.Departure).At
+			}
+			held = append(held, m)
+		}
+	}
+	// Gossip knows nothing of a controller that was cut off before this one started. Its replica must be listed
+	// nevertheless, or tombstones would be collected without it.
+	for _, id := range slices.Sorted(maps.Keys(unknown)) {
+		held = append(held, members.Member{Name: bus.cluster.members.Describe(id), ID: ReplicaID(id, unknown[id]), Cluster: bus.cluster.Hash()})
+	}
+	for i := range held {
+		held[i].Expect = min(held[i].Expect, len(held))
+	}
+	return held
+}
+
+// Member returns the controller that has the replica with an id, dead or alive.
+func (bus *Bus) Member(id uint64) (members.Member, bool) {
+	m, ok := bus.cluster.Member(bus.controller(id))
+	m.ID = id
+	return m, ok
 }

@@ -6,31 +6,6 @@ package cluster
 // The controllers learn of the adoption at different times. So such a Bus takes the frames of both shards all the time, and
 // only the address on what it sends changes.
 
-// Adopted stands for the incarnation of a replica that began as the only shard. Its [ReplicaID] is the id of its controller.
-const Adopted = maxIncarnation + 1
-
-// adoptedShard is the number that the only shard gets.
-const adoptedShard = 1
-
-// OpenOnlyShard opens the Bus for the engine of a cluster with one shard. [Bus.SetReplicas] adopts it. The caller closes it.
-func (c *Cluster) OpenOnlyShard() (*Bus, error) {
-	bus := newBus(c, 0, 0)
-	bus.callees[callLeave].Store(&callHandler{DefaultLimit, bus.handleLeave})
-	return c.buses.add(bus)
-}
-
-// IsAdopted reports whether the engine on bus began as the only shard, and is a replica of shard 1 by now.
-func (bus *Bus) IsAdopted() bool { return bus.shard == 0 && bus.replicas.Load() != nil }
-
-// ownIncarnation returns the incarnation of the local replica. It is 0 if the replicas are named by their controllers, and all
-// controllers have one.
-func (bus *Bus) ownIncarnation() uint16 {
-	if bus.IsAdopted() {
-		return Adopted
-	}
-	return bus.incarnation
-}
-
 // incarnationOf returns the incarnation of a replica of the shard.
 func (bus *Bus) incarnationOf(replica uint64) uint16 {
 	incarnation := IncarnationOf(replica)

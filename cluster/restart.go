@@ -14,11 +14,6 @@ import (
 // successorTimeout is how long a new instance may take to show that it runs.
 const successorTimeout = time.Second
 
-// HasReplica reports whether a replica belongs to the controller with an id. With one shard, the two ids are equal.
-func HasReplica(controller, replica uint64) bool {
-	return ReplicaID(controller, IncarnationOf(replica)) == replica
-}
-
 // HasRestarted reports whether there is proof that the process with a replica has ended, and that successor, a live member
 // with the same name and another id, runs in its place. It may wait a second for the successor.
 func (c *Cluster) HasRestarted(ctx context.Context, replica uint64, successor members.Member) bool {

@@ -15,55 +15,7 @@ import (
 
 	"github.com/attunekv/attune/internal/access/tlsfiles"
 	"github.com/attunekv/attune/internal/transport/address"
-	"github.com/attunekv/attune/internal/transport/rawio"
 )
-
-// TLS protects connections between peer ports. Both ends need a certificate that is signed by
-// a CA in Files and names the controller, or the host of its peer address.
-type TLS struct {
-	// Files has certificate, key and CA certificates. With nil, connections are plain text.
-	Files *tlsfiles.Files
-	// Required rejects peers without TLS. Otherwise TLS is used with peers that accept it, and
-	// plain text with the others.
-	Required bool
-}
-
-// socket is a connection between peer ports, with or without TLS. Close does not send TLS's
-// close_notify, which could block on a peer that does not read: frames have a length, so
-// truncation is detected anyway.
-type socket struct {
-	net.Conn           // a TCP connection, or a tunnel
-	relay    string    // the name of the controller that relays an accepted connection; "" if it is direct
-	tls      *tls.Conn // set before the connection is shared; nil: plain text
-}
-
-func (s *socket) Read(b []byte) (int, error) {
-	if s.tls != nil {
-		return s.tls.Read(b)
-	}
-	return s.Conn.Read(b)
-}
-
-func (s *socket) Write(b []byte) (int, error) {
-	if s.tls != nil {
-		return s.tls.Write(b)
-	}
-	return s.Conn.Write(b)
-}
-
-// underlyingConn returns the connection that the network has opened for conn, without the wrappers around it.
-func underlyingConn(conn net.Conn) net.Conn {
-	if s, ok := conn.(*socket); ok {
-		conn = s.Conn
-	}
-	return rawio.Unwrap(conn)
-}
-
-// tcpOf returns the TCP connection below conn, or nil.
-func tcpOf(conn net.Conn) *net.TCPConn {
-	tcp, _ := underlyingConn(conn).(*net.TCPConn)
-	return tcp
-}
 
 // tlsError explains to an operator why TLS with a peer failed.
 type tlsError struct{ reason string }

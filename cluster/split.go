@@ -35,11 +35,3 @@ func (d *discovery) isSplit(nodes []*memberlist.Node) bool {
 
 // foundSplit reports whether an exchange has ended with errSplit, of which memberlist passes on only the text.
 func foundSplit(err error) bool { return strings.Contains(fmt.Sprint(err), errSplit.Error()) }
-
-// answerSplit records the sender of a knock forSplit, and knocks back, so that it records this controller.
-func (d *discovery) answerSplit(k knock) {
-	if members.Foreign(k.sender.Cluster, d.self.hash.Load()) {
-		d.stranger.noteMeeting(k.name, k.gossip)
-		d.contact(k.gossip, forKnock)
-	}
-}

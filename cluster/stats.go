@@ -24,18 +24,3 @@ type classCounters struct {
 	queued, connsIn, connsOut                       atomic.Int64
 	_                                               [64]byte // classes do not share a cache line
 }
-
-// Stats returns the counters. They are read one by one, not as of one moment.
-func (c *Cluster) Stats() Stats {
-	s := Stats{Rejected: c.refused.Load(), Invalid: c.invalid.Load(), Unknown: c.unknown.Load()}
-	for i := range c.stats {
-		n := &c.stats[i]
-		s.Class[i] = ClassStats{
-			FramesIn: n.framesIn.Load(), FramesOut: n.framesOut.Load(),
-			BytesIn: n.bytesIn.Load(), BytesOut: n.bytesOut.Load(),
-			Dropped: n.dropped.Load(), Queued: n.queued.Load(),
-			ConnsIn: n.connsIn.Load(), ConnsOut: n.connsOut.Load(),
-		}
-	}
-	return s
-}

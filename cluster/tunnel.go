@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"encoding/binary"
 	"io"
 	"net"
@@ -12,22 +11,6 @@ import (
 // class Bulk to the relay, and names the receiver in a TUNNEL frame; the relay does the same with the
 // receiver, and then copies bytes in both directions. Sender and receiver begin an ordinary connection
 // inside, with its own handshake and its own TLS: the relay can neither read nor forge what TLS protects.
-
-// openTunnel returns a connection that leads through a peer to the controller with an id.
-func (ls *links) openTunnel(ctx context.Context, peer, id uint64) (net.Conn, error) {
-	conn, err := ls.dialVia(ctx, peer, 0, Bulk)
-	if err != nil {
-		return nil, err
-	}
-	if tcp := tcpOf(conn); tcp != nil {
-		limitUnsent(tcp, congestedBytes) // the tunnel may carry class Log, which needs this limit
-	}
-	if _, err := conn.Write(appendFrame(nil, kindTunnel, nil, binary.LittleEndian.AppendUint64(nil, id))); err != nil {
-		conn.Close()
-		return nil, err
-	}
-	return conn, nil
-}
 
 // serveTunnel serves a TUNNEL frame whose head has been read, and whose body has n bytes.
 func (c *Cluster) serveTunnel(conn *socket, h hello, n int) error {

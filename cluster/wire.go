@@ -232,3 +232,43 @@ func unexpectedEOF(err error) error {
 	}
 	return err
 }
+
+// needsMembership reports whether only members of a cluster may have connections of a class.
+func (c Class) needsMembership() bool { return c == Control || c == Log }
+
+// Kinds of the calls within this package.
+const (
+	callPromise = 1
+	callLeave   = 2
+	callPing    = 3
+)
+
+// frameAddress identifies the sending and the receiving replica of a frame. On the Bus of shard 0 it is
+// zero, and not sent.
+type frameAddress struct {
+	shard uint16
+	// from and to are incarnations. The metadata group has none: there from is the attempt, and to is 0.
+	from, to uint16
+}
+
+// addressLen is the length of an address on the wire, with the kind that follows it.
+const addressLen = 2 + 2 + 2 + 1
+
+// appendHead appends the head of a frame whose body has n bytes, with its address if it has one.
+func (a frameAddress) appendHead(b []byte, kind byte, n int) []byte {
+	if a.shard == 0 {
+		return appendHead(b, kind, n)
+	}
+	b = appendHead(b, kindAddressed, addressLen+n)
+	b = binary.LittleEndian.AppendUint16(b, a.shard)
+	b = binary.LittleEndian.AppendUint16(b, a.from)
+	b = binary.LittleEndian.AppendUint16(b, a.to)
+	return append(b, kind)
+}
+
+func (a frameAddress) size() int {
+	if a.shard == 0 {
+		return 0
+	}
+	return addressLen
+}

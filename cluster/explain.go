@@ -2,18 +2,15 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
-	"slices"
 	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster/members"
-	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
 const (
@@ -24,71 +21,6 @@ const (
 	// seedWarnAfter is how long a controller searches for peers before it logs that there are none.
 	seedWarnAfter = 3 * time.Second
 )
-
-// addSeed implements [Cluster.AddSeed].
-func (d *discovery) addSeed(ctx context.Context, addr string) (answered []string, err error) {
-	found, err := d.lookup(ctx, addr)
-	if err != nil {
-		return nil, err
-	}
-	found = slices.DeleteFunc(found, d.isSelf)
-	if len(found) == 0 {
-		return nil, fmt.Errorf("%s is the gossip address of this controller: give that of another one", addr)
-	}
-	type result struct {
-		addr string
-		err  error
-	}
-	results := make(chan result, len(found))
-	s := &d.seeds
-	s.mu.Lock()
-	conflicts := s.conflicts
-	s.mu.Unlock()
-	for _, a := range found {
-		if !d.life.start(func() { results <- result{a, d.addSeedAt(ctx, a)} }) {
-			return nil, ErrClosed
-		}
-	}
-	var errs []error
-	for range found {
-		select {
-		case r := <-results:
-			if r.err != nil {
-				errs = append(errs, r.err)
-			} else {
-				answered = append(answered, r.addr)
-			}
-		case <-ctx.Done():
-			return answered, context.Cause(ctx)
-		}
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case s.conflicts != conflicts:
-		return answered, errors.New(s.conflict)
-	case len(answered) == 0:
-		return nil, errors.Join(errs...)
-	}
-	slices.Sort(answered)
-	return answered, nil
-}
-
-// addSeedAt is addSeed for one address, ip:port.
-func (d *discovery) addSeedAt(ctx context.Context, addr string) error {
-	d.seeds.added.Store(&addr)
-	err := d.exchange(addr, forOperator)
-	if lacksGoal(err) { // it gets one from the knock, and reopens its ports if it finds shards
-		for end := time.Now().Add(2 * tcpTimeout); err != nil && time.Now().Before(end) && d.life.ctx.Err() == nil; {
-			sleep.For(d.life.ctx, searchFailed)
-			err = d.exchange(addr, forOperator)
-		}
-	}
-	if err != nil {
-		return d.explain(ctx, addr, err)
-	}
-	return nil
-}
 
 // explain returns why the exchange of members with addr failed with err, and what to correct.
 func (d *discovery) explain(ctx context.Context, addr string, err error) error {
