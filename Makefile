@@ -20,9 +20,10 @@ test-release: deps ## Run the tests that make test and make test-ci leave out
 	@$(MAKE) -j 2 kubernetes-tools compile-race-release fuzz
 	@$(MAKE) -o kubernetes-tools -o compile-race-release bulk race-release test-kubernetes
 
-lint: bin/tools/staticcheck ## Run gofmt, go vet and staticcheck
+lint: bin/tools/staticcheck ## Run gofmt, go vet, go fix and staticcheck
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
 	$(call stage,vet) $(STATIC) $(LAZY_GC) go vet ./...
+	$(call stage,go fix) $(STATIC) $(LAZY_GC) go fix -diff ./...
 	$(call stage,staticcheck) $(STATIC) $(LAZY_GC) bin/tools/staticcheck ./...
 
 clean: ## Remove bin, dist, and run with the data of startup.sh

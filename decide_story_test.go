@@ -261,7 +261,7 @@ func tellStories(t *testing.T) (all []story) {
 func TestDecideStories(t *testing.T) {
 	for _, s := range tellStories(t) {
 		t.Run(s.name, func(t *testing.T) {
-			d := &decider{now: 1_790_000_000_000, shelf: shelf{items: map[string]Item{}, last: 1000}}
+			d := &decider{now: 1_790_000_000_000, items: map[string]Item{}, last: 1000}
 			for _, line := range s.lines {
 				if got := d.send(t, line[0]); got != line[1] {
 					t.Fatalf("%s\n got %s\nwant %s", line[0], got, line[1])

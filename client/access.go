@@ -90,8 +90,7 @@ func (a *Access) DialWith(ctx context.Context, dial func(ctx context.Context, ne
 	}
 	if err != nil {
 		raw.Close()
-		var refused *LoginError
-		if !errors.As(err, &refused) {
+		if _, ok := errors.AsType[*LoginError](err); !ok {
 			err = fmt.Errorf("%s: %w", addr, err)
 		}
 		return nil, err
@@ -122,8 +121,7 @@ func (a *Access) encrypt(ctx context.Context, nc net.Conn, network, target strin
 	}
 	secure := tls.Client(nc, cfg)
 	err := secure.HandshakeContext(ctx)
-	var header tls.RecordHeaderError
-	if errors.As(err, &header) {
+	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		err = fmt.Errorf("the server does not use TLS at this address, leave out tls: in front of it: %w", err)
 	}
 	return secure, err

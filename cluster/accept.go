@@ -126,8 +126,7 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 		}
 	}
 	var rejected *rejection
-	var untrusted *tlsError
-	if errors.As(err, &untrusted) {
+	if untrusted, ok := errors.AsType[*tlsError](err); ok {
 		rejected = &rejection{untrusted.Error()}
 	}
 	if rejected != nil || errors.As(err, &rejected) {

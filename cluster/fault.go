@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -58,27 +59,28 @@ type Fault struct {
 
 // String formats f as on the command line.
 func (f Fault) String() string {
-	text := f.Kind
+	var text strings.Builder
+	text.WriteString(f.Kind)
 	for i, p := range f.Peers {
 		if i > 0 {
-			text += ","
+			text.WriteString(",")
 		} else {
-			text += " "
+			text.WriteString(" ")
 		}
-		text += p
+		text.WriteString(p)
 	}
 	if f.Silent {
-		text += " silent"
+		text.WriteString(" silent")
 	}
 	switch f.Kind {
 	case FaultDrop:
-		text += fmt.Sprintf(" %d%%", f.Percent)
+		fmt.Fprintf(&text, " %d%%", f.Percent)
 	case FaultDelay:
-		text += " " + f.Delay.String()
+		text.WriteString(" " + f.Delay.String())
 	case FaultClock:
-		text += fmt.Sprintf(" %v ", f.Offset.Abs()) + map[bool]string{true: "ahead", false: "behind"}[f.Offset > 0]
+		text.WriteString(fmt.Sprintf(" %v ", f.Offset.Abs()) + map[bool]string{true: "ahead", false: "behind"}[f.Offset > 0])
 	}
-	return text
+	return text.String()
 }
 
 func (f *Fault) affects(name string) bool {

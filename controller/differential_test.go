@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -179,7 +180,7 @@ func shrink(p pair, s script) script {
 		return err == nil && why == unlike
 	}
 	for i := len(s) - 1; i >= 0; i-- {
-		for j := len(s[i]) - 1; j >= 0; j-- {
+		for j := range slices.Backward(s[i]) {
 			shorter := append(script{}, s...)
 			shorter[i] = append(append([][]byte{}, s[i][:j]...), s[i][j+1:]...)
 			if len(shorter[i]) == 0 {

@@ -37,7 +37,7 @@ func (c *client) discover() (version int64, servers []string) {
 	if len(lines) != 3 || lines[2] != "" || err != nil {
 		c.t.Fatalf("%q, %v", body, err)
 	}
-	for _, s := range strings.Fields(lines[1]) {
+	for s := range strings.FieldsSeq(lines[1]) {
 		words := strings.Split(s, "|")
 		if len(words) != 3 || net.ParseIP(words[1]) == nil {
 			c.t.Fatalf("%q", body)

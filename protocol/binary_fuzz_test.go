@@ -20,7 +20,7 @@ func FuzzBinary(f *testing.F) {
 			f.Fatal(err)
 		}
 		var all []byte
-		for _, line := range strings.Split(string(text), "\n") {
+		for line := range strings.SplitSeq(string(text), "\n") {
 			if packet, found := strings.CutPrefix(line, "> "); found && !strings.Contains(packet, "cas=#") && !strings.Contains(packet, "000") {
 				p := binPacket(f, packet, 1, nil)
 				f.Add(p, uint16(len(all)))

@@ -69,7 +69,7 @@ func binReplay(t *testing.T, story string, live bool, dial func() binPeer) strin
 	var peer binPeer
 	var uniques *binUniques
 	var closed, skip bool
-	for _, line := range strings.Split(strings.TrimSuffix(story, "\n"), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSuffix(story, "\n"), "\n") {
 		if strings.HasPrefix(line, "= ") || strings.HasPrefix(line, "<") {
 			continue
 		}
@@ -109,7 +109,7 @@ func binCommon(story string) string {
 		if i == 0 || strings.Contains(name, "!") {
 			continue
 		}
-		for _, line := range strings.Split(conversation, "\n") {
+		for line := range strings.SplitSeq(conversation, "\n") {
 			if !strings.HasPrefix(line, "= ") {
 				b.WriteString(line + "\n")
 			}

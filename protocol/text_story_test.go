@@ -126,9 +126,9 @@ func readStory(t *testing.T, path string) (story []*paragraph) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, text := range strings.Split(strings.TrimSpace(string(b)), "\n\n") {
+	for text := range strings.SplitSeq(strings.TrimSpace(string(b)), "\n\n") {
 		p := &paragraph{}
-		for _, line := range strings.Split(text, "\n") {
+		for line := range strings.SplitSeq(text, "\n") {
 			switch {
 			case strings.HasPrefix(line, "#"):
 				p.comments = append(p.comments, line)

@@ -32,7 +32,7 @@ func (s *session) owe(c *command, why retry.Fault) retry.Fault {
 			s.port.debts.Lose("it was sent before the proxy had started, at an unknown time")
 			continue
 		}
-		d := debt.Debt{Key: string(key), Cutoffs: debt.Cutoffs{Before: sent()}}
+		d := debt.Debt{Key: string(key), Before: sent()}
 		// Nothing else can supply a lasting value. So it is left to a client that learns that its new one was not stored.
 		if c.op.deletes() || c.NoReply() {
 			d.LastingBefore = d.Before

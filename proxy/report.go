@@ -84,7 +84,7 @@ func (pt *port) report(ctx context.Context, m *meter, now time.Time) {
 	default:
 		o := &pt.proxy.o
 		err := r.send(ctx, pt, to, as, &usage.Report{
-			Source: usage.Source{Machine: usage.Text(o.Machine), Listen: usage.Text(pt.name())}, Version: usage.Text(o.Release),
+			Machine: usage.Text(o.Machine), Listen: usage.Text(pt.name()), Version: usage.Text(o.Release),
 			Interval: now.Sub(r.since).Milliseconds(), Owed: uint64(owed), Counts: r.unsent,
 		})
 		if err == nil {

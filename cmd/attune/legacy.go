@@ -70,11 +70,12 @@ func legacyArgs(args []string) ([]string, error) {
 }
 
 func commandLine(args []string) string {
-	line := "attune"
+	var line strings.Builder
+	line.WriteString("attune")
 	for _, word := range args {
-		line += " " + userinput.ShellWord(word)
+		line.WriteString(" " + userinput.ShellWord(word))
 	}
-	return line
+	return line.String()
 }
 
 // legacyMember returns the further arguments of one of three controllers on this machine, with the ports of startup.sh.

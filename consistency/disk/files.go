@@ -364,7 +364,7 @@ func (f *files) replace(name string, data []byte) error {
 // WriteFile atomically replaces a small file in dir. After a power failure the file has either the old or the new
 // content. Once WriteFile has returned, it has the new content.
 func WriteFile(dir, name string, data []byte) error {
-	f := &files{Options: Options{Dir: dir, Sync: Always}}
+	f := &files{Dir: dir, Sync: Always}
 	if err := f.replace(name, data); err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ type Salvage struct {
 // OpenSalvage reads the identity file, or its copy, in a directory that no process uses. It changes nothing there. It
 // fails with ErrFormat, with an I/O error, or if there is no identity.
 func OpenSalvage(dir string, format Format) (*Salvage, error) {
-	r := &Salvage{Dir: dir, files: &files{Options: Options{Dir: dir}}}
+	r := &Salvage{Dir: dir, files: &files{Dir: dir}}
 	err := r.files.checkUnlocked()
 	if err != nil {
 		return nil, err

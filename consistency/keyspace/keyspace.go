@@ -271,11 +271,12 @@ func Parse(spec string) (Keyspace, error) {
 
 // String formats k in the notation that [Parse] reads. Clusters store checksums of this text, so it must not change.
 func (k Keyspace) String() string {
-	text := k.Name()
+	var text strings.Builder
+	text.WriteString(k.Name())
 	for _, o := range k.options() {
 		if value := o.get(); value != "" {
-			text += " " + o.name + "=" + value
+			text.WriteString(" " + o.name + "=" + value)
 		}
 	}
-	return text
+	return text.String()
 }

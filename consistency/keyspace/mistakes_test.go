@@ -66,7 +66,7 @@ func TestTTLInSecondsAndDays(t *testing.T) {
 }
 
 func TestPatternsAreMistakes(t *testing.T) {
-	for _, rest := range strings.Fields(`% %s %d:owner .+ \d+ [0-9]+ {id} {} ${id} #{id} {id}:owner <id> $id ? ...`) {
+	for rest := range strings.FieldsSeq(`% %s %d:owner .+ \d+ [0-9]+ {id} {} ${id} #{id} {id}:owner <id> $id ? ...`) {
 		if err := PrefixMistake("lock:" + rest); err == nil || !strings.Contains(err.Error(), "no patterns") {
 			t.Errorf("lock:%s: %v", rest, err)
 		}

@@ -65,8 +65,8 @@ func newLaggard(t *testing.T) laggard {
 		}
 		return nil
 	}
-	l := laggard{servers: servers, ahead: filledNode(t, durable{disk}, 0), requested: requested}
-	l.Replica = replica.Open(replica.Options{Backend: servers, Tombstones: true})
+	l := laggard{servers: servers, ahead: filledNode(t, durable{disk}, 0), requested: requested,
+		Replica: replica.Open(replica.Options{Backend: servers, Tombstones: true})}
 	t.Cleanup(l.Queue().Close)
 	for i := range auditedItems {
 		l.merge(t, fmt.Sprint("k", i), []byte("value"))

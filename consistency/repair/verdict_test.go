@@ -15,7 +15,7 @@ func tallyOf(answers string) (t tally) {
 		"silent": values.VoteUnknown, "has": values.VoteHas, "by-key": values.VoteByKey,
 		"newer": values.VoteSuperseded, "missing": values.VoteMissing, "evicted": values.VoteEvicted,
 	}
-	for _, answer := range strings.Fields(answers) {
+	for answer := range strings.FieldsSeq(answers) {
 		switch answer {
 		case "absent":
 			t.absent++

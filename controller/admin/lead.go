@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/attunekv/attune/consistency"
@@ -28,15 +29,16 @@ func (a *Server) serveTransfer(w http.ResponseWriter, r *http.Request) {
 	defer context.AfterFunc(a.ctx, cancel)()
 	leader, err := g.Transfer(ctx, r.PostFormValue("to"))
 	if err != nil {
-		text := err.Error()
+		var text strings.Builder
+		text.WriteString(err.Error())
 		if st := g.Status(); st.Role != "leader" {
 			for _, m := range a.c.Cluster().Members() {
 				if m.Name == st.Leader && m.Admin != "" {
-					text += " (admin address " + m.Admin + ")"
+					text.WriteString(" (admin address " + m.Admin + ")")
 				}
 			}
 		}
-		http.Error(w, text, http.StatusConflict)
+		http.Error(w, text.String(), http.StatusConflict)
 		return
 	}
 	answerJSON(w, map[string]string{"leader": leader})

@@ -55,7 +55,7 @@ func tabulate(reported []status.Reported) *status.Applications {
 	for _, p := range mergeProxies(reported) {
 		a := sums[p.Application]
 		if a == nil {
-			a = &sum{Application: status.Application{Name: p.Application}}
+			a = &sum{Name: p.Application}
 			sums[p.Application] = a
 		}
 		rate := 0.0

@@ -10,8 +10,8 @@ import (
 )
 
 func reportedBy(machine string, age, interval status.Millis, owed uint64, counts usage.Counts) status.Reported {
-	id := status.ProxyID{Application: "shop", Source: usage.Source{Machine: machine}}
-	return status.Reported{ProxyID: id, ProxyState: status.ProxyState{Age: age, Owed: owed}, Recent: counts, Interval: interval}
+	id := status.ProxyID{Application: "shop", Machine: machine}
+	return status.Reported{ProxyID: id, Age: age, Owed: owed, Recent: counts, Interval: interval}
 }
 
 func TestProxyThatHasMovedCountsOnce(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 )
 
 func add(s *Store, application string, machine int, counts usage.Counts, now time.Time) error {
-	r := usage.Report{Source: usage.Source{Machine: fmt.Sprint("web", machine)}, Version: fmt.Sprint("v", machine), Interval: 5000, Counts: counts}
+	r := usage.Report{Machine: fmt.Sprint("web", machine), Version: fmt.Sprint("v", machine), Interval: 5000, Counts: counts}
 	return s.Add(Sender{Application: application}, &r, now)
 }
 
@@ -75,8 +75,8 @@ func TestLargestReportsFitIntoAStatus(t *testing.T) {
 	const most = 1 << 40
 	var s Store
 	long, now := strings.Repeat("x", 100), time.Now()
-	r := usage.Report{Version: usage.Text(long), Interval: usage.MaxInterval.Milliseconds(), Owed: most}
-	r.Counts = usage.Counts{Commands: most, Failed: most, Hits: most, Misses: most, Cached: most, Took: 1<<64/recentReports - 1}
+	r := usage.Report{Version: usage.Text(long), Interval: usage.MaxInterval.Milliseconds(), Owed: most,
+		Commands: most, Failed: most, Hits: most, Misses: most, Cached: most, Took: 1<<64/recentReports - 1}
 	for i := range r.Latencies {
 		r.Latencies[i] = most
 	}

@@ -4,13 +4,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 )
 
 func TestOnlyKeysThatChangeTheirShardsHaveMoved(t *testing.T) {
 	space := func(prefix string, first int) placement.Space {
-		return placement.Space{Keyspace: keyspace.Keyspace{Prefix: prefix}, First: first}
+		return placement.Space{Prefix: prefix, First: first}
 	}
 	rest := space("", 1)
 	var all moves

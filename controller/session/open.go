@@ -34,10 +34,10 @@ func (sh *Shared) Open(stripe int, c Conn) *Session {
 // newSession returns a session without a connection. All its input arrives after so many pauses.
 func (sh *Shared) newSession(stripe int, pauses uint64) *Session {
 	s := &Session{
-		env: sh.env, moveView: moveView{moves: &sh.moves}, inspector: sh.inspector, outage: &sh.outage, clock: &sh.clock, interrupt: func() {},
+		env: sh.env, moves: &sh.moves, inspector: sh.inspector, outage: &sh.outage, clock: &sh.clock, interrupt: func() {},
 		client: client{logins: sh.logins, log: sh.env.Log},
 		counts: sh.Stripe(stripe), exec: shard.NewExecutor(sh.env),
-		observing: observing{monitor: sh.monitor, stripe: stripe, keylog: sh.keylog},
+		monitor: sh.monitor, stripe: stripe, keylog: sh.keylog,
 	}
 	s.exec.Stripe = uint8(stripe)
 	s.late = lateness{env: sh.env, pauses: sh.pauses, noticed: pauses}

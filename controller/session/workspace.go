@@ -56,10 +56,10 @@ type commands struct {
 
 var (
 	workspaces = sync.Pool{New: func() any {
-		return &workspace{in: make([]byte, InputSize), commands: commands{batch: make([]protocol.Request, shard.BatchSize)}}
+		return &workspace{in: make([]byte, InputSize), batch: make([]protocol.Request, shard.BatchSize)}
 	}}
 	smallWorkspaces = sync.Pool{New: func() any {
-		return &workspace{small: true, in: make([]byte, smallIn), commands: commands{batch: make([]protocol.Request, smallBatch)}}
+		return &workspace{small: true, in: make([]byte, smallIn), batch: make([]protocol.Request, smallBatch)}
 	}}
 	longBatches = sync.Pool{New: func() any { return &commands{batch: make([]protocol.Request, 4*shard.BatchSize)} }}
 	longInputs  = sync.Pool{New: func() any { return new([longInput]byte) }}

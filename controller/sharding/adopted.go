@@ -53,7 +53,7 @@ func adoptedBy(m *placement.Map, controller uint64) (placement.Assignment, bool)
 
 // adopt takes over the only shard, whose engine uses bus. first is the first map, which lists it.
 func (mgr *Manager) adopt(only *shard.Shard, bus *cluster.Bus, first *placement.Map) {
-	rep := &localReplica{life: life{condition: filled}, number: shard.AdoptedNumber, bus: bus, grace: retireAfter}
+	rep := &localReplica{condition: filled, number: shard.AdoptedNumber, bus: bus, grace: retireAfter}
 	rep.assignment, _ = adoptedBy(first, mgr.id)
 	bus.SetReplicas(incarnations(&first.Shards[rep.number-1]))
 	rep.sh = only.Adopt()

@@ -21,7 +21,7 @@ func TestOffersOfOtherHolders(t *testing.T) {
 		"silent, and full": {&peerRoom{offers: status.Offers{7: 50}, silent: status.WithOffers}, 100},
 	} {
 		p := peerRooms{of: map[uint64]*peerRoom{1: offering(900), 2: c.second, 3: offering(1)}}
-		h := &localReplica{number: 7, sh: new(shard.Shard), share: 100, life: life{condition: filled}}
+		h := &localReplica{number: 7, sh: new(shard.Shard), share: 100, condition: filled}
 		if have := p.lowestOffer(h, []placement.Assignment{{ID: 1}, {ID: 2}}); have != c.want {
 			t.Errorf("%s: %+v, want %+v", name, have, c.want)
 		}

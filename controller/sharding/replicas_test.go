@@ -13,8 +13,8 @@ func TestSweepAfterAReplicaThatDidNotOpen(t *testing.T) {
 	own := placement.Assignment{ID: 1, Incarnation: 1}
 	renewed := placement.Assignment{ID: 1, Incarnation: 2}
 	moved := placement.Assignment{ID: 2, Incarnation: 2}
-	failed := &localReplica{number: 1, assignment: own, life: life{condition: unopened}, failed: time.Now().Add(-2 * reopenAfter)}
-	lost := &localReplica{number: 1, assignment: own, life: life{condition: missing}}
+	failed := &localReplica{number: 1, assignment: own, condition: unopened, failed: time.Now().Add(-2 * reopenAfter)}
+	lost := &localReplica{number: 1, assignment: own, condition: missing}
 	for name, c := range map[string]struct {
 		replica  *localReplica
 		assigned placement.Assignment
@@ -25,7 +25,7 @@ func TestSweepAfterAReplicaThatDidNotOpen(t *testing.T) {
 		"lost, and is copied anew":   {lost, renewed, false},
 		"lost, and has moved":        {lost, moved, true},
 	} {
-		mgr := &Manager{common: common{id: own.ID}, replicas: map[int]*localReplica{1: c.replica}}
+		mgr := &Manager{id: own.ID, replicas: map[int]*localReplica{1: c.replica}}
 		mgr.sweeper.done.Store(true)
 		shardMap := &placement.Map{Shards: []placement.Shard{{Assignments: []placement.Assignment{c.assigned}}}}
 		mgr.reconcileShard(1, shardMap, true)

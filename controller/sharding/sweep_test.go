@@ -18,7 +18,7 @@ func TestSweepSparesAShardThatTheMapLists(t *testing.T) {
 		"moved":          {[]placement.Shard{{Assignments: other}}, true},
 		"beyond the map": {nil, true},
 	} {
-		mgr := &Manager{common: common{id: 1}}
+		mgr := &Manager{id: 1}
 		mgr.sweeper.done.Store(true)
 		left := mgr.hasLeftLocked(1, &placement.Map{Shards: c.shards})
 		if done := mgr.sweeper.done.Load(); left != c.left || done != c.left {

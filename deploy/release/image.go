@@ -107,7 +107,7 @@ func imageConfig(dockerfile string) (map[string]any, error) {
 		case "ENV":
 			config["Env"] = strings.Fields(rest)
 		case "EXPOSE":
-			for _, port := range strings.Fields(rest) {
+			for port := range strings.FieldsSeq(rest) {
 				if !strings.Contains(port, "/") {
 					port += "/tcp"
 				}
@@ -139,7 +139,7 @@ func healthcheck(rest string) (map[string]any, error) {
 		return nil, err
 	}
 	check := map[string]any{"Test": append([]string{"CMD"}, test...)}
-	for _, flag := range strings.Fields(flags) {
+	for flag := range strings.FieldsSeq(flags) {
 		name, value, _ := strings.Cut(strings.TrimPrefix(flag, "--"), "=")
 		switch name {
 		case "interval", "timeout":

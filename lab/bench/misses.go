@@ -40,7 +40,7 @@ type Player struct {
 func (p Player) Play(ctx context.Context, load iter.Seq2[Access, error]) ([]Misses, error) {
 	caches := make([]*missCounter, len(p.Servers))
 	for i, server := range p.Servers {
-		caches[i] = &missCounter{Misses: Misses{Server: server}, timeout: p.Timeout}
+		caches[i] = &missCounter{Server: server, timeout: p.Timeout}
 		defer caches[i].close()
 		if err := caches[i].connect(ctx, p.Dial); err != nil {
 			return nil, err
@@ -110,7 +110,7 @@ type textConn struct {
 func (c *missCounter) connect(ctx context.Context, dial func(context.Context, string) (net.Conn, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	for _, addr := range strings.Split(c.Server, ",") {
+	for addr := range strings.SplitSeq(c.Server, ",") {
 		conn, err := dial(ctx, addr)
 		if err != nil {
 			return err

@@ -266,7 +266,7 @@ func (p *PIDs) Type() string { return "N[,N...]" }
 // Set parses process ids with commas between.
 func (p *PIDs) Set(s string) error {
 	var all PIDs
-	for _, word := range strings.Split(s, ",") {
+	for word := range strings.SplitSeq(s, ",") {
 		pid, err := strconv.Atoi(word)
 		if err != nil {
 			return errors.New("must be process ids with commas between, as in 71,72,73")

@@ -131,7 +131,7 @@ func total(rounds []*Measure) *Measure {
 	if len(rounds) == 0 {
 		return nil
 	}
-	sum := &Measure{outcome: outcome{get: newHistogram(), set: newHistogram()}, hasServer: true}
+	sum := &Measure{get: newHistogram(), set: newHistogram(), hasServer: true}
 	for _, m := range rounds {
 		sum.tally.add(&m.tally)
 		sum.get.Merge(m.get)

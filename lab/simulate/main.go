@@ -46,8 +46,8 @@ type simulateOptions struct {
 
 func newCommand() *cobra.Command {
 	o := &simulateOptions{
-		Options: sim.Options{Writes: 1000, Value: 100, Delay: 20 * time.Millisecond, Seed: 1},
-		nodes:   []int{100}, level: "eventual", rate: 500,
+		Writes: 1000, Value: 100, Delay: 20 * time.Millisecond, Seed: 1,
+		nodes: []int{100}, level: "eventual", rate: 500,
 	}
 	cmd := &cobra.Command{
 		Use:   "simulate",

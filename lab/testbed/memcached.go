@@ -37,7 +37,7 @@ func FindMemcached() (path string, err error) {
 // empty, on a free loopback port, or on a unix socket if "-s", socket is among them; with "-Z"
 // it uses TLS. It returns once memcached is ready. The caller kills it.
 func StartMemcached(path, addr string, args ...string) (*Memcached, error) {
-	m := &Memcached{Daemon: Daemon{Addr: addr}, path: path, args: args}
+	m := &Memcached{Addr: addr, path: path, args: args}
 	m.command, m.serves = m.line, m.answers
 	if os.Getuid() == 0 {
 		// memcached requires an explicit user. It stays root: a process that switches to

@@ -35,7 +35,7 @@ func FindValkey() (path string, err error) {
 // port. The server keeps its files in dir, and loads saved data from there. StartValkey returns once the
 // server is ready. The caller kills it.
 func StartValkey(path, addr, dir string, args ...string) (*Valkey, error) {
-	v := &Valkey{Daemon: Daemon{Addr: addr}, path: path, dir: dir, args: args}
+	v := &Valkey{Addr: addr, path: path, dir: dir, args: args}
 	v.command, v.serves = v.line, v.answers
 	return v, v.open()
 }

@@ -90,11 +90,12 @@ func LacksTags(t history.Target) (bool, error) {
 
 // Levels lists the levels that are checked, each with the prefix of its keyspace.
 func (o *Options) Levels() string {
-	text := o.Level
+	var text strings.Builder
+	text.WriteString(o.Level)
 	for _, k := range o.Keyspaces {
-		text += ", " + k.Prefix + " " + k.Level
+		text.WriteString(", " + k.Prefix + " " + k.Level)
 	}
-	return text
+	return text.String()
 }
 
 // Defaults returns the options for a cluster in normal use.

@@ -362,7 +362,7 @@ func TestDiscoverByTLS(t *testing.T) {
 		"STAT member_n2 ready equal b:1 - 0\r\nSTAT listen_also_n2 tls:b:2\r\nSTAT member_n3 ready equal tls:c:2 - 0\r\n"
 	for _, c := range []struct{ asked, want string }{{"tls:a:2", "tls:a:2 tls:b:2 tls:c:2"}, {"a:1", "a:1 b:1 tls:c:2"}} {
 		dialer := make(fakeMembers)
-		for _, addr := range strings.Fields(c.want) {
+		for addr := range strings.FieldsSeq(c.want) {
 			dialer[addr] = "STAT name " + addr + "\r\n" + members
 		}
 		targets, _, _, err := Discover([]string{c.asked}, dialer)

@@ -138,7 +138,7 @@ type recordReader struct {
 }
 
 func newRecordReader(rd io.Reader) *recordReader {
-	return &recordReader{sumReader: sumReader{r: bufio.NewReaderSize(rd, recordBuffer)}}
+	return &recordReader{r: bufio.NewReaderSize(rd, recordBuffer)}
 }
 
 func (r *recordReader) begin() error {

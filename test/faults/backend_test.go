@@ -20,9 +20,9 @@ func TestOneBackendEmpty(t *testing.T) {
 
 func oneBackend(t *testing.T, level string, lose func(m *attunetest.Memcached)) {
 	run(t, scenario{
-		ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: true},
-		workload:       history.Mixed,
-		keeps:          100,
+		Level: level, Memcached: true,
+		workload: history.Mixed,
+		keeps:    100,
 		faults: func(s *stage) {
 			// Always the same backend: read repair restores only values that are read, so emptying all three
 			// in turn would lose the others.
@@ -54,9 +54,9 @@ func TestAllBackendsEmpty(t *testing.T) {
 // every key there was, of unknown outcome.
 func allBackends(t *testing.T, lose func(m *attunetest.Memcached)) {
 	run(t, scenario{
-		ClusterOptions: attunetest.ClusterOptions{Level: linearizable, Memcached: true, Args: patient},
-		workload:       history.Registers,
-		lossy:          true,
+		Level: linearizable, Memcached: true, Args: patient,
+		workload: history.Registers,
+		lossy:    true,
 		faults: func(s *stage) {
 			values := s.fill(s.Nodes[0], "before", 100)
 			for range 3 {

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/lab/history"
-	"github.com/attunekv/attune/test/attunetest"
 )
 
 // Many connections on all controllers increment one key.
@@ -14,11 +13,11 @@ func TestOneHotCounter(t *testing.T) {
 	const key = "hot"
 	levels(t, func(t *testing.T, level string) {
 		counting(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level},
-			workload:       history.Increments(key),
-			clients:        256,
-			pause:          time.Nanosecond,
-			faults:         func(s *stage) { s.lastFor(100_000) },
+			Level:    level,
+			workload: history.Increments(key),
+			clients:  256,
+			pause:    time.Nanosecond,
+			faults:   func(s *stage) { s.lastFor(100_000) },
 		}, key)
 	}, linearizable, sequential)
 }

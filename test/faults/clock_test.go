@@ -27,8 +27,8 @@ func TestClockOfTheLeader(t *testing.T) {
 	beside(t)
 	levels(t, func(t *testing.T, level string) {
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Args: []string{"--enable-faults"}},
-			workload:       history.Expiring,
+			Level: level, Args: []string{"--enable-faults"},
+			workload: history.Expiring,
 			faults: func(s *stage) {
 				for _, off := range []time.Duration{time.Hour, -time.Hour} {
 					leader := s.WaitLeader()
@@ -49,9 +49,9 @@ func TestClockOfAReplica(t *testing.T) {
 	beside(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Args: []string{"--enable-faults"}},
-			workload:       chainedOr(level, history.Removals),
-			keeps:          20,
+			Level: level, Args: []string{"--enable-faults"},
+			workload: chainedOr(level, history.Removals),
+			keeps:    20,
 			faults: func(s *stage) {
 				n := s.Nodes[2]
 				for _, off := range []time.Duration{-time.Hour, time.Hour}[:pick(1, 2)] {

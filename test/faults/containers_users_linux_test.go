@@ -138,8 +138,7 @@ func carryOut(c *client.Client, op history.Op) (history.Outcome, error) {
 
 // mayHaveHappened says of a command that failed whether it may have been executed.
 func mayHaveHappened(err error) bool {
-	var lost *client.LostError
-	if errors.As(err, &lost) {
+	if _, ok := errors.AsType[*client.LostError](err); ok {
 		return true
 	}
 	line, _ := client.ErrorLine(err)

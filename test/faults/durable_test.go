@@ -2,6 +2,7 @@ package faults
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,8 +28,8 @@ func TestAllKilledOverPebble(t *testing.T) {
 					workload = history.Removals
 				}
 				run(t, scenario{
-					ClusterOptions: attunetest.ClusterOptions{Level: level, Nodes: nodes, Pebble: true},
-					workload:       workload,
+					Level: level, Nodes: nodes, Pebble: true,
+					workload: workload,
 					faults: func(s *stage) {
 						for range pick(1, 8) {
 							for _, n := range s.Nodes {
@@ -63,9 +64,9 @@ func TestOneKilledOverPebble(t *testing.T) {
 			workload = history.Removals
 		}
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Pebble: true},
-			workload:       workload,
-			keeps:          100,
+			Level: level, Pebble: true,
+			workload: workload,
+			keeps:    100,
 			faults: func(s *stage) {
 				for i := range pick(1, 6) {
 					n := s.Nodes[i%len(s.Nodes)]
@@ -125,9 +126,7 @@ func TestBulkPebbleHasWhatTheLogForgot(t *testing.T) {
 			s.say(n, "set short 0 3 1", "x")
 			s.say(n, "set long 0 1000 4", "stay")
 			s.forget(n)
-			for key, value := range s.fill(n, "new", 300) {
-				values[key] = value
-			}
+			maps.Copy(values, s.fill(n, "new", 300))
 			s.restartAll()
 			s.reads(n, values)
 			if got := s.say(n, "get old-7"); strings.Contains(got, "VALUE") {

@@ -43,11 +43,11 @@ func TestStoreOneOfTwo(t *testing.T) {
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		var fleets [][]*attunetest.Memcached
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level},
-			workload:       history.Mixed,
-			prepare:        func(s *stage) { fleets = s.fleets(2) },
-			keeps:          100,
-			unfailing:      true,
+			Level:     level,
+			workload:  history.Mixed,
+			prepare:   func(s *stage) { fleets = s.fleets(2) },
+			keeps:     100,
+			unfailing: true,
 			faults: func(s *stage) {
 				n, m := s.Nodes[1], fleets[1][1]
 				m.Pause()

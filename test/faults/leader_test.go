@@ -17,8 +17,8 @@ func TestLeaderPausedWithQueuedReads(t *testing.T) {
 	beside(t)
 	levels(t, func(t *testing.T, level string) {
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level},
-			workload:       history.Registers,
+			Level:    level,
+			workload: history.Registers,
 			faults: func(s *stage) {
 				for round := range pick(2, 12) {
 					pausedLeader(s, fmt.Sprint("paused-", round), level)
@@ -90,10 +90,10 @@ func counting(t *testing.T, sc scenario, key string) *stage {
 func TestLargeValuesDuringElection(t *testing.T) {
 	onlyLong(t)
 	run(t, scenario{
-		ClusterOptions: attunetest.ClusterOptions{Level: linearizable, MemoryLimit: "1GiB"},
-		workload:       history.Large,
-		size:           1 << 20,
-		pause:          time.Millisecond,
+		Level: linearizable, MemoryLimit: "1GiB",
+		workload: history.Large,
+		size:     1 << 20,
+		pause:    time.Millisecond,
 		faults: func(s *stage) {
 			leader := s.WaitLeader()
 			if leader == nil {

@@ -125,10 +125,8 @@ func TestPartitionedLongerThanGossipRemembers(t *testing.T) {
 	const level, nodes = linearizable, 3
 	w := newWires(t, nodes)
 	run(t, scenario{
-		ClusterOptions: attunetest.ClusterOptions{
-			Level: level, Nodes: nodes, Args: patient,
-			Host: w.Host,
-		},
+		Level: level, Nodes: nodes, Args: patient,
+		Host:     w.Host,
 		workload: history.Mixed,
 		pause:    20 * time.Millisecond,
 		faults: func(s *stage) {
@@ -175,10 +173,8 @@ func TestApartLongerThanGossipRemembers(t *testing.T) {
 	const level, nodes = causal, 3
 	w := newWires(t, nodes)
 	run(t, scenario{
-		ClusterOptions: attunetest.ClusterOptions{
-			Level: level, Nodes: nodes,
-			Host: w.Host,
-		},
+		Level: level, Nodes: nodes,
+		Host:     w.Host,
 		workload: history.Mixed, // on both sides there are owners
 		pause:    20 * time.Millisecond,
 		faults: func(s *stage) {

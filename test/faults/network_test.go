@@ -35,9 +35,9 @@ func TestBadNetwork(t *testing.T) {
 	for _, w := range []history.Workload{history.Counters, history.Mixed, history.CASRegisters, history.Locks, history.Appends}[:pick(1, 5)] {
 		t.Run(w.Name, func(t *testing.T) {
 			run(t, scenario{
-				ClusterOptions: attunetest.ClusterOptions{Level: linearizable},
-				workload:       w,
-				clients:        6,
+				Level:    linearizable,
+				workload: w,
+				clients:  6,
 				faults: func(s *stage) {
 					s.Net.All(s.Names(), attunetest.Rule{
 						Drop: 0.3, Duplicate: 0.2, Reorder: 0.2, Delay: pick(20*time.Millisecond, 200*time.Millisecond), Jitter: 50 * time.Millisecond,

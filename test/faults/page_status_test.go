@@ -35,11 +35,10 @@ func newScene(n int) *scene {
 	for i := range members {
 		name := fmt.Sprint("n", i+1)
 		members[i] = status.Member{Name: name, State: "ready", Role: "voter"}
-		v := &web.View{Summary: status.Summary{
+		v := &web.View{
 			Name: name, Level: linearizable, Now: s.now.UnixMilli(), Members: members, Connections: 10,
-			Raft: &status.Raft{Role: "follower", Leader: "n2", Voters: n}, Routing: status.Routing{ReplaceAfter: status.MillisOf(10 * time.Minute)},
-			Storage: status.Storage{Backend: "embedded", Items: 5000, MemoryUsed: 127 << 20, MemoryLimit: 128 << 20},
-		}}
+			Raft: &status.Raft{Role: "follower", Leader: "n2", Voters: n}, ReplaceAfter: status.MillisOf(10 * time.Minute),
+			Backend: "embedded", Items: 5000, MemoryUsed: 127 << 20, MemoryLimit: 128 << 20}
 		v.Samples = make(map[string][]status.Figure)
 		for age := time.Minute; age >= 0; age -= telemetry.SampleEvery {
 			v.SampledAt = append(v.SampledAt, s.now.Add(-age).UnixMilli())

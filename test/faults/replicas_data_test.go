@@ -62,11 +62,11 @@ func TestOneHotCounterOfReplicas(t *testing.T) {
 	const key = "hot"
 	eachReplica(t, func(t *testing.T, level string) {
 		counting(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level},
-			workload:       history.Increments(key),
-			clients:        pick(64, 256),
-			pause:          time.Nanosecond,
-			rules:          history.Rules{Shared: true},
+			Level:    level,
+			workload: history.Increments(key),
+			clients:  pick(64, 256),
+			pause:    time.Nanosecond,
+			rules:    history.Rules{Shared: true},
 			faults: func(s *stage) {
 				begin, from := s.rec.Answered(), s.rec.Now()
 				s.lastFor(10_000)
@@ -85,9 +85,9 @@ func TestCounterInASlowNetwork(t *testing.T) {
 	onlyLong(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		counting(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level},
-			workload:       history.Increments(key),
-			clients:        24,
+			Level:    level,
+			workload: history.Increments(key),
+			clients:  24,
 			faults: func(s *stage) {
 				s.Net.All(s.Names(), attunetest.Rule{Duplicate: 0.3, Delay: 20 * time.Millisecond, Jitter: 30 * time.Millisecond})
 				pause(s.t, 10*time.Second)

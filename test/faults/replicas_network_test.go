@@ -21,9 +21,9 @@ func TestBadNetworkOfReplicas(t *testing.T) {
 		for _, w := range workloads[level][:pick(1, len(workloads[level]))] {
 			t.Run(w.Name, func(t *testing.T) {
 				run(t, scenario{
-					ClusterOptions: attunetest.ClusterOptions{Level: level},
-					workload:       w,
-					rules:          history.Rules{Shared: true},
+					Level:    level,
+					workload: w,
+					rules:    history.Rules{Shared: true},
 					faults: func(s *stage) {
 						s.Net.All(s.Names(), attunetest.Rule{
 							Drop: 0.3, Duplicate: 0.2, Reorder: 0.2, Delay: pick(20*time.Millisecond, 200*time.Millisecond), Jitter: 50 * time.Millisecond,
@@ -43,10 +43,10 @@ func TestCounterInABadNetwork(t *testing.T) {
 	onlyLong(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		counting(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Args: []string{"--op-timeout", "1s"}},
-			workload:       history.Increments(key),
-			clients:        12,
-			bounded:        true,
+			Level: level, Args: []string{"--op-timeout", "1s"},
+			workload: history.Increments(key),
+			clients:  12,
+			bounded:  true,
 			faults: func(s *stage) {
 				s.Net.All(s.Names(), attunetest.Rule{Drop: 0.2, Duplicate: 0.3, Reorder: 0.2, Delay: 20 * time.Millisecond, Jitter: 50 * time.Millisecond})
 				pause(s.t, 10*time.Second)

@@ -31,8 +31,8 @@ func TestAllDurableReplicasKilled(t *testing.T) {
 	onlyLong(t) // TestAllKilledOverPebble shows it in the short one
 	eachReplica(t, func(t *testing.T, level string) {
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Durable: true, Memcached: true},
-			workload:       history.Removals,
+			Level: level, Durable: true, Memcached: true,
+			workload: history.Removals,
 			faults: func(s *stage) {
 				for range 5 {
 					for _, n := range s.Nodes {

@@ -41,8 +41,8 @@ func (s *stage) restartAll() {
 func TestAllDurableKilled(t *testing.T) {
 	onlyLong(t) // TestAllKilledOverPebble shows it in the short one
 	run(t, scenario{
-		ClusterOptions: attunetest.ClusterOptions{Level: linearizable, Durable: true, Memcached: true},
-		workload:       history.Mixed,
+		Level: linearizable, Durable: true, Memcached: true,
+		workload: history.Mixed,
 		faults: func(s *stage) {
 			for range 5 {
 				s.restartAll()

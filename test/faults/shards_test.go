@@ -79,8 +79,8 @@ func TestReshardUnderLoad(t *testing.T) {
 		for _, backend := range pick(backends[i%3:][:1], backends) {
 			t.Run(level+"/"+backend, func(t *testing.T) {
 				s, _ := run(t, scenario{
-					ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: backend == "memcached", Pebble: backend == "pebble", Valkey: backend == "valkey"},
-					workload:       tagged(history.Mixed), keeps: 100, unfailing: true,
+					Level: level, Memcached: backend == "memcached", Pebble: backend == "pebble", Valkey: backend == "valkey",
+					workload: tagged(history.Mixed), keeps: 100, unfailing: true,
 					faults: func(s *stage) { s.reshard(s.Nodes[1], 4, 2) },
 				})
 				s.replicated(s.Nodes[0], 2)

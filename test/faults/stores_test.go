@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"maps"
 	"strconv"
 	"strings"
 	"testing"
@@ -49,10 +50,10 @@ func TestStoresReplacedOneAfterTheOther(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: true},
-			workload:       history.Mixed,
-			keeps:          300,
-			unfailing:      true,
+			Level: level, Memcached: true,
+			workload:  history.Mixed,
+			keeps:     300,
+			unfailing: true,
 			faults: func(s *stage) {
 				for _, n := range s.Nodes {
 					s.holds(n.Memcached, s.values)
@@ -74,10 +75,10 @@ func TestStoreHangs(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--hot-cache", "0"}},
-			workload:       history.Mixed,
-			keeps:          100,
-			unfailing:      true,
+			Level: level, Memcached: true, Args: []string{"--hot-cache", "0"},
+			workload:  history.Mixed,
+			keeps:     100,
+			unfailing: true,
 			faults: func(s *stage) {
 				for _, n := range s.Nodes[:pick(1, 3)] {
 					n.Memcached.Pause()
@@ -153,9 +154,9 @@ func TestStoreStutters(t *testing.T) {
 	onlyLong(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: true},
-			workload:       history.Mixed,
-			unfailing:      true,
+			Level: level, Memcached: true,
+			workload:  history.Mixed,
+			unfailing: true,
 			faults: func(s *stage) {
 				for range 10 {
 					for _, n := range s.Nodes {
@@ -230,9 +231,9 @@ func TestStoreRestartsWithItsController(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: true},
-			workload:       history.Mixed,
-			keeps:          100,
+			Level: level, Memcached: true,
+			workload: history.Mixed,
+			keeps:    100,
 			faults: func(s *stage) {
 				n := s.Nodes[2]
 				for range pick(1, 3) {
@@ -302,9 +303,7 @@ func TestAllStoresDown(t *testing.T) {
 		}
 		values := make(map[string]string)
 		for i, n := range s.Nodes {
-			for key, value := range s.fill(n, fmt.Sprint("k", i, "-"), 30) {
-				values[key] = value
-			}
+			maps.Copy(values, s.fill(n, fmt.Sprint("k", i, "-"), 30))
 		}
 		for _, n := range s.Nodes {
 			s.spread(n, values)

@@ -16,9 +16,9 @@ func TestUpgradeKeepsALevelThatNoSettingNames(t *testing.T) {
 	for _, durable := range []bool{false, true} {
 		t.Run(fmt.Sprint("data-dir ", durable), func(t *testing.T) {
 			run(t, scenario{
-				ClusterOptions: attunetest.ClusterOptions{Binary: released, Level: eventual, Durable: durable},
-				workload:       history.Registers,
-				keeps:          50,
+				Binary: released, Level: eventual, Durable: durable,
+				workload: history.Registers,
+				keeps:    50,
 				faults: func(s *stage) {
 					for _, n := range s.Nodes {
 						n.Stop()

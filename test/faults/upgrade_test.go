@@ -37,9 +37,9 @@ func TestUpgrade(t *testing.T) {
 				}
 			}
 			run(t, scenario{
-				ClusterOptions: attunetest.ClusterOptions{Binary: released, Level: level, Durable: long || level != eventual},
-				workload:       history.Registers,
-				keeps:          50,
+				Binary: released, Level: level, Durable: long || level != eventual,
+				workload: history.Registers,
+				keeps:    50,
 				prepare: func(s *stage) {
 					value := map[string]string{"count": fmt.Sprint(counterBegin)}
 					ask(s.Nodes[0], set("count", value["count"]))
@@ -73,9 +73,9 @@ func TestUpgradeWithShards(t *testing.T) {
 		t.Run(level, func(t *testing.T) {
 			args := sharded(4, 2, "--keyspaces", "before level=linearizable")
 			run(t, scenario{
-				ClusterOptions: attunetest.ClusterOptions{Binary: released, Level: level, Durable: true, Args: args},
-				workload:       tagged(history.Registers),
-				keeps:          50,
+				Binary: released, Level: level, Durable: true, Args: args,
+				workload: tagged(history.Registers),
+				keeps:    50,
 				faults: func(s *stage) {
 					for i, n := range s.Nodes {
 						n.Stop()
@@ -102,9 +102,9 @@ func TestUpgradeAndRollbackWithCorrections(t *testing.T) {
 	released := lastRelease(t)
 	levels(t, func(t *testing.T, level string) {
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Binary: released, Level: level, Durable: true},
-			workload:       history.Mixed,
-			keeps:          50,
+			Binary: released, Level: level, Durable: true,
+			workload: history.Mixed,
+			keeps:    50,
 			faults: func(s *stage) {
 				for i, binary := range []string{attunetest.Binary(t), attunetest.Binary(t), released} {
 					n := s.Nodes[i%2]

@@ -75,8 +75,8 @@ type eviction struct {
 
 func newJudge(p plan) *judge {
 	return &judge{
-		plan:     p,
-		ledger:   ledger{shards: make(map[int]*shardLedger), byName: make(map[string]*itemLedger)},
+		plan:   p,
+		shards: make(map[int]*shardLedger), byName: make(map[string]*itemLedger),
 		misses:   make(map[string][]time.Time),
 		causes:   make(map[replica.Cause][]time.Time),
 		metadata: make(map[*process]*replica.Replica),

@@ -67,7 +67,7 @@ func TestSimMergeEvictsOnlyForItsCopies(t *testing.T) {
 	const limit, size = 8 << 20, 10_000
 	for name, c := range map[string]struct{ items, least int }{"too many": {1200, 450}, "all fit": {400, 400}} {
 		t.Run(name, func(t *testing.T) {
-			p := plan{shape: shape{level: sequential, controllers: 5, shards: 5, replicas: 1}, memoryLimit: limit, capacity: limit, policy: policy.LRU}
+			p := plan{level: sequential, controllers: 5, shards: 5, replicas: 1, memoryLimit: limit, capacity: limit, policy: policy.LRU}
 			p.simulate(t, func(w *world) {
 				s := &story{world: w, plan: p, load: w.startLoad(w.machines, time.Hour, history.Registers)}
 				w.pour(w.n(1), keys("k", c.items), strings.Repeat("v", size), 10, 10*time.Millisecond)

@@ -28,7 +28,7 @@ type storingProxy struct {
 }
 
 func (w *world) startStoringProxy(port int, memory int64) *storingProxy {
-	p := &storingProxy{Target: history.Target{Name: "proxy", Addr: "127.9.1.1:11211", Dialer: w.client}, w: w, port: port, memory: memory, path: w.t.TempDir()}
+	p := &storingProxy{Name: "proxy", Addr: "127.9.1.1:11211", Dialer: w.client, w: w, port: port, memory: memory, path: w.t.TempDir()}
 	p.start()
 	return p
 }

@@ -19,7 +19,7 @@ import (
 // recommendedClusters returns the clusters that the manual tells its readers to run.
 func recommendedClusters() []plan {
 	readme := func(level consistency.Level, servers int) plan {
-		return plan{advice: "README.md", shape: shape{level: level, controllers: 3, serversEach: servers}}
+		return plan{advice: "README.md", level: level, controllers: 3, serversEach: servers}
 	}
 	regions := planOfPage("topics/recipes.md", regionsRecipe)
 	regions.regionSize = 2

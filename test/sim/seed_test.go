@@ -43,9 +43,9 @@ func planOf(seed uint64) plan {
 // randomPlan returns any cluster that an operator can configure.
 func randomPlan(seed uint64) plan {
 	r := rand.New(rand.NewPCG(seed, 2))
-	p := plan{shape: shape{seed: seed, level: allLevels[seed%4], durable: seed/4%2 == 1, controllers: 3 + r.IntN(3), replaceAfter: shortReplace}}
-	p.shards = oneOf(r, 0, 0, 1, 1, 2, 2, 4, 4)
-	p.replicas = oneOf(r, 1, 2, 2, 3, 3, 3)
+	p := plan{seed: seed, level: allLevels[seed%4], durable: seed/4%2 == 1, controllers: 3 + r.IntN(3), replaceAfter: shortReplace,
+		shards:   oneOf(r, 0, 0, 1, 1, 2, 2, 4, 4),
+		replicas: oneOf(r, 1, 2, 2, 3, 3, 3)}
 	if r.IntN(5) == 0 {
 		p.replaceAfter = 0
 	}

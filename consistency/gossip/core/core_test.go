@@ -99,7 +99,7 @@ func newLone(t testing.TB, o state.Options, wall int64) *lone {
 	start := time.Now()
 	o.ID, o.Log, o.Clock = 1, zap.NewNop(), hlc.New(1, wall, func() time.Duration { return time.Since(start) })
 	l := &lone{t: t, replica: o.Replica, clock: o.Clock, sent: make(map[byte][][]byte)}
-	l.Core = core.New(core.Options{Options: o, Tuning: core.Tuning{MaxSkew: 5 * time.Second}, Network: l, Synced: true})
+	l.Core = core.New(core.Options{Options: o, MaxSkew: 5 * time.Second, Network: l, Synced: true})
 	l.SetMembers([]peers.Member{{ID: 2, Name: "two", Alive: true}}, nil)
 	return l
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -52,8 +53,8 @@ func (f *filed) crashed(rng *rand.Rand) *filed {
 func (f *filed) Load(h attune.KeyHash, buf []byte) (text []byte, rec kvadapter.Record, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for i := len(f.ops) - 1; i >= 0; i-- {
-		if o := f.ops[i]; o.hash == h {
+	for _, o := range slices.Backward(f.ops) {
+		if o.hash == h {
 			return append(buf[:0], o.text...), o.rec, o.rec.Value != nil
 		}
 	}
@@ -87,8 +88,7 @@ func (f *filed) Scan(_ context.Context, fn func(key []byte, stamp kvadapter.Stam
 	ops := slices.Clone(f.ops)
 	f.mu.Unlock()
 	seen := map[attune.KeyHash]bool{}
-	for i := len(ops) - 1; i >= 0; i-- {
-		o := ops[i]
+	for _, o := range slices.Backward(ops) {
 		if !seen[o.hash] && o.rec.Value != nil && !fn([]byte(o.text), o.rec.Stamp, len(o.rec.Value)) {
 			break
 		}
@@ -145,9 +145,7 @@ func TestStoreFollowsTheJournal(t *testing.T) {
 				}
 				persist := func() {
 					l.persists()
-					for key, value := range is {
-						journaled[key] = value
-					}
+					maps.Copy(journaled, is)
 				}
 				waits := make(chan struct{}) // a checkpoint is to wait for the journal
 				queue.drain = func() {

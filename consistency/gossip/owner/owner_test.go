@@ -128,7 +128,7 @@ func newMember(t testing.TB) *member {
 		ID: 1, Replica: replica.Open(replica.Options{Backend: b, Gen: 1, Seed: 1, Tombstones: true}), Log: zap.NewNop(),
 		Clock: hlc.New(1, 1_800_000_000_000, func() time.Duration { return time.Since(start) }),
 	}
-	k := core.New(core.Options{Options: self, Network: m, Synced: true, Tuning: core.Tuning{MaxSkew: time.Second}})
+	k := core.New(core.Options{Options: self, Network: m, Synced: true, MaxSkew: time.Second})
 	k.SetMembers([]peers.Member{{ID: peerID, Alive: true}}, nil)
 	m.Router = New(Options{
 		Options: self, Core: k, Network: m, Nonce: 1,

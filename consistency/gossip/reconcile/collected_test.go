@@ -41,8 +41,8 @@ func TestPullThatChangesNothingDelaysOnlyItsSource(t *testing.T) {
 	s := newPair(t, false)
 	s.mustSync()
 	const otherID = 3
-	s.puller.plan(&peers.Peer{Member: peers.Member{ID: sourceID}}, s.now)
-	s.puller.plan(&peers.Peer{Member: peers.Member{ID: otherID}}, s.now)
+	s.puller.plan(&peers.Peer{ID: sourceID}, s.now)
+	s.puller.plan(&peers.Peer{ID: otherID}, s.now)
 	if s.puller.source != otherID {
 		t.Errorf("a pull from %d is planned", s.puller.source)
 	}

@@ -173,8 +173,8 @@ func (n *Node) boot(founds bool) {
 	n.Clock = hlc.New(n.ID, Epoch+s.Now.Milliseconds(), n.mono)
 	n.Clock.Fault = func() time.Duration { return n.Skew }
 	o := core.Options{
-		Options: state.Options{ID: n.ID, Causal: s.Causal, Replica: n.Replica, Clock: n.Clock, Log: zap.NewNop()},
-		Tuning:  core.Tuning{MaxSkew: s.MaxSkew, TombstoneMaxAge: 24 * time.Hour},
+		ID: n.ID, Causal: s.Causal, Replica: n.Replica, Clock: n.Clock, Log: zap.NewNop(),
+		MaxSkew: s.MaxSkew, TombstoneMaxAge: 24 * time.Hour,
 		Network: n, Synced: founds,
 	}
 	if s.Boot != nil {

@@ -61,7 +61,7 @@ func (h *held) add(u heldUpdate, limit int) bool {
 func (h *held) decode(origin, seq uint64, u *wire.Decoded) bool {
 	data, ok := h.origin[origin][seq]
 	if ok {
-		*u = wire.Decoded{Update: wire.Update{Origin: origin, Seq: seq}, Deps: u.Deps[:0]}
+		*u = wire.Decoded{Origin: origin, Seq: seq, Deps: u.Deps[:0]}
 		r := wire.NewReader(data)
 		r.Data(u) // Receive has decoded it before
 	}

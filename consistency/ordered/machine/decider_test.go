@@ -116,7 +116,7 @@ func TestVersionsGrowRegardlessOfTheClock(t *testing.T) {
 func TestExptimeThatIsUnixTime(t *testing.T) {
 	const wall = 1_800_000_000_000
 	for _, ahead := range []int64{0, 3_600_000, -86_400_000, 499, -499} {
-		c := &Decider{Rules: Rules{Wall: func() int64 { return wall }}}
+		c := &Decider{Wall: func() int64 { return wall }}
 		now := int64(wall) + ahead
 		if got, want := c.exptime(wall/1000+100, now), now/1000+100; got != want && got != want+1 {
 			t.Errorf("log %d ms ahead: %d, want %d", ahead, got, want)

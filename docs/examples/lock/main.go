@@ -62,7 +62,7 @@ func main() {
 	key := fmt.Sprintf("lock:%d", time.Now().UnixNano())
 	end := time.Now().Add(*lasts)
 	var workers sync.WaitGroup
-	for _, server := range strings.Split(*servers, ",") {
+	for server := range strings.SplitSeq(*servers, ",") {
 		workers.Go(func() {
 			l := &lock{client.New(server), key, *ttl}
 			defer l.c.Close()

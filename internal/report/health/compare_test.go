@@ -56,7 +56,7 @@ func TestCompare(t *testing.T) {
 	} {
 		s := &status.Survey{Cluster: *clusterOf("ready/leader ready/voter ready/voter")}
 		for i, traits := range c.traits {
-			s.Responses = append(s.Responses, status.Response{Name: fmt.Sprint("n", i+1), Controller: status.Controller{Traits: traits}})
+			s.Responses = append(s.Responses, status.Response{Name: fmt.Sprint("n", i+1), Traits: traits})
 		}
 		s.Troubles = Compare(s)
 		v := Judge(&s.Cluster)
@@ -88,7 +88,7 @@ func TestStopOfAFarLeaderIsAdvisedOnlyIfItsShardsSurvive(t *testing.T) {
 		}
 		for i, trip := range []time.Duration{time.Second, time.Millisecond, time.Millisecond} {
 			traits := &status.Traits{QuorumRoundTrip: trip}
-			s.Responses = append(s.Responses, status.Response{Name: fmt.Sprint("n", i+1), Controller: status.Controller{Traits: traits}})
+			s.Responses = append(s.Responses, status.Response{Name: fmt.Sprint("n", i+1), Traits: traits})
 		}
 		if troubles := Compare(s); len(troubles) != 1 || !strings.Contains(troubles[0].Detail, c.advice) {
 			t.Errorf("%v: %+v", c.replicas, troubles)

@@ -8,7 +8,7 @@ import (
 )
 
 func TestParse(t *testing.T) {
-	sent := Report{Source: Source{"web1", "[::1]:11211"}, Version: "v0.11.0+0123abc", Interval: 5000, Owed: 1, Counts: Counts{Commands: 7, Hits: 2}}
+	sent := Report{Source: Source{"web1", "[::1]:11211"}, Version: "v0.11.0+0123abc", Interval: 5000, Owed: 1, Commands: 7, Hits: 2}
 	sent.Latencies[Buckets-1] = 7
 	if got, err := Parse(sent.Encode()); got != sent || err != nil {
 		t.Errorf("got %+v, %v; want %+v", got, err, sent)
@@ -29,7 +29,7 @@ func TestParse(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add((&Report{Source: Source{"web1", "/run/a.sock"}, Version: "v1", Interval: 5000, Counts: Counts{Commands: 1}}).Encode())
+	f.Add((&Report{Source: Source{"web1", "/run/a.sock"}, Version: "v1", Interval: 5000, Commands: 1}).Encode())
 	f.Add([]byte(`{"interval_ms":1,"machine":"\r\n<script>\ud800","latencies":[1,2,18446744073709551615]}`))
 	plain, oneLine := regexp.MustCompile(`^[A-Za-z0-9._+:/@\[\]?-]{0,80}$`), regexp.MustCompile(`^[ -~]+$`)
 	f.Fuzz(func(t *testing.T, encoded []byte) {

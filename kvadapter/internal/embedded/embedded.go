@@ -76,7 +76,7 @@ func (a *arena) forget(h *Handle) {
 func (e *Store) Stats() []base.Stat {
 	a := e.arena.Load()
 	if a == nil {
-		a = &arena{pool: pool{totals: new(totals)}}
+		a = &arena{totals: new(totals)}
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -42,7 +42,7 @@ type arena struct {
 
 // newArena returns an arena with the page numbers of the leaves first to end-1.
 func newArena(index Index, t *totals, first, end int) *arena {
-	a := &arena{index: index, pool: pool{totals: t, first: first, end: end}, larges: make(map[Handle][]byte)}
+	a := &arena{index: index, totals: t, first: first, end: end, larges: make(map[Handle][]byte)}
 	a.pool.init()
 	return a
 }

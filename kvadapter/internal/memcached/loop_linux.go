@@ -74,7 +74,7 @@ func (r *LoopReader) linkTo(server *memcachedServer) *loopLink {
 			r.remove(link)
 		}
 	}
-	r.byServer[server] = &loopLink{pipelinedGets: pipelinedGets{server: server}}
+	r.byServer[server] = &loopLink{server: server}
 	return r.byServer[server]
 }
 

@@ -56,8 +56,8 @@ func TestCapacityFollowsOptionsOfMemcached(t *testing.T) {
 
 func TestExtstoreHasRoomOnItsDisk(t *testing.T) {
 	t.Parallel()
-	f := kvtest.Filler{Record: kvtest.Record(1, strings.Repeat("v", 20_000))}
-	f.Managed = kvtest.OpenManaged(t, kvtest.MemcachedURL(t, "-m", "32", "-o", "ext_page_size=8,ext_path="+t.TempDir()+"/ext:128m"))
+	f := kvtest.Filler{Record: kvtest.Record(1, strings.Repeat("v", 20_000)),
+		Managed: kvtest.OpenManaged(t, kvtest.MemcachedURL(t, "-m", "32", "-o", "ext_page_size=8,ext_path="+t.TempDir()+"/ext:128m"))}
 	f.Fill(40<<20, 1<<30)
 	if got := f.MustMeasure(); !got.HasRoom || got.Capacity < 3*got.Memory {
 		t.Errorf("%+v", got)

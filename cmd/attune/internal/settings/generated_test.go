@@ -57,7 +57,7 @@ func asComment(text string) string {
 	var lines []string
 	for paragraph := range strings.Lines(text) {
 		lines = append(lines, "#")
-		for _, word := range strings.Fields(paragraph) {
+		for word := range strings.FieldsSeq(paragraph) {
 			if len(lines[len(lines)-1])+len(word) >= width {
 				lines = append(lines, "#")
 			}

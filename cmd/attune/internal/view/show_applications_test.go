@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/report/status"
-	"github.com/attunekv/attune/internal/report/usage"
 )
 
 func TestFirstLineWarnsOfApplications(t *testing.T) {
@@ -29,10 +28,10 @@ func TestTablesOfApplicationsAndProxies(t *testing.T) {
 		Applications: []status.Application{{Name: "shop", Proxies: 2, Load: load, Memory: new(int64(12 << 20))}, {Name: "user/ops"}},
 		Proxies: []status.Proxy{
 			{
-				ProxyID:    status.ProxyID{Application: "shop", Address: "10.0.1.7", Source: usage.Source{Machine: "web1", Listen: "127.0.0.1:11211"}},
-				ProxyState: status.ProxyState{Version: "v0.11.0", Issued: time.Date(2027, 1, 8, 18, 25, 0, 0, time.UTC), Age: 2400, Owed: 7}, Load: load,
+				Application: "shop", Address: "10.0.1.7", Machine: "web1", Listen: "127.0.0.1:11211",
+				Version: "v0.11.0", Issued: time.Date(2027, 1, 8, 18, 25, 0, 0, time.UTC), Age: 2400, Owed: 7, Load: load,
 			},
-			{ProxyID: status.ProxyID{Application: "user/ops"}, ProxyState: status.ProxyState{Age: 185000}},
+			{Application: "user/ops", Age: 185000},
 		},
 		Unlisted: 5,
 	}

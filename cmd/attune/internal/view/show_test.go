@@ -25,7 +25,7 @@ func TestShowShardsHasNoEscapes(t *testing.T) {
 }
 
 func TestShowWarnsOfFewerCopies(t *testing.T) {
-	s := &clusterState{own: &status.Summary{Name: "n1", Condition: status.Condition{CopiesWarning: "the reason"}}}
+	s := &clusterState{own: &status.Summary{Name: "n1", CopiesWarning: "the reason"}}
 	var out strings.Builder
 	s.text(&out)
 	if !strings.Contains(out.String(), "FEWER COPIES THAN IT SEEMS at n1: the reason\n") {

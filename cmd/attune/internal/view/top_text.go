@@ -39,15 +39,16 @@ func (t *topTable) lines(most int) (lines []string) {
 	widths[0] = min(widths[0], max(most-others, shortestName))
 	for _, row := range all {
 		name := shorten(row[0], widths[0])
-		line := name + strings.Repeat(" ", widths[0]-columns(name))
+		var line strings.Builder
+		line.WriteString(name + strings.Repeat(" ", widths[0]-columns(name)))
 		for i := 1; i < len(row); i++ {
-			line += gap
+			line.WriteString(gap)
 			if !t.textLast || i < len(row)-1 {
-				line += strings.Repeat(" ", widths[i]-columns(row[i]))
+				line.WriteString(strings.Repeat(" ", widths[i]-columns(row[i])))
 			}
-			line += row[i]
+			line.WriteString(row[i])
 		}
-		lines = append(lines, fit(strings.TrimRight(line, " "), most))
+		lines = append(lines, fit(strings.TrimRight(line.String(), " "), most))
 	}
 	return lines
 }
