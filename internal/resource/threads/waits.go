@@ -24,9 +24,10 @@ func withWaits(cpuTime, waitTime func() time.Duration) func() time.Duration {
 
 // runQueueTime returns how long the threads of the process have waited for a core, or 0 if the kernel does not tell.
 func runQueueTime() (sum time.Duration) {
-	files, _ := filepath.Glob("/proc/self/task/*/schedstat") // the pattern is valid
-	for _, file := range files {
-		text, err := os.ReadFile(file)
+	const dir = "/proc/self/task"
+	threads, _ := os.ReadDir(dir) // a glob would also list the many files of each thread
+	for _, thread := range threads {
+		text, err := os.ReadFile(filepath.Join(dir, thread.Name(), "schedstat"))
 		if err != nil {
 			continue // the thread has ended
 		}
