@@ -36,6 +36,7 @@ type ledger struct {
 	accounts  map[string]*account
 	unwritten int64 // in bytes of memory
 	next      *Pass // nil unless a pass was asked for
+	newest    *Pass // the last one that was asked for, even if it is done
 }
 
 // account is the file of one user, whose name is empty for the clients without a login of their own.
@@ -248,7 +249,15 @@ func (l *ledger) settle() *Pass {
 func (l *ledger) askLocked() *Pass {
 	if l.next == nil {
 		l.next = &Pass{askedAt: time.Now(), done: make(chan struct{})}
+		l.newest = l.next
 		l.wanted <- struct{}{}
 	}
 	return l.next
+}
+
+// isNewest reports whether no pass was asked for after p.
+func (l *ledger) isNewest(p *Pass) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.newest == p
 }

@@ -122,3 +122,19 @@ func TestDiskThatHangsDelaysOnlyTheFirstClients(t *testing.T) {
 		}
 	})
 }
+
+func TestHandOverHasADebtThatFollowsItsLastPass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := keep(t, openBook(t, optionsFor(), t.TempDir(), 1<<20))
+		oweDeletes(b, Login{}, "early")
+		await, unstored := b.HandOver()
+		await()
+		if due := unstored(); len(due) > 0 {
+			t.Errorf("the files lack %v", due)
+		}
+		b.Owe(Login{}, deleteOf("late"))
+		if len(unstored()) == 0 {
+			t.Error("a debt that may be in no file is not handed over")
+		}
+	})
+}
