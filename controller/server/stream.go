@@ -41,13 +41,14 @@ func (c *streamConn) TakeOver(serve func(net.Conn)) {
 }
 
 // CountAsReporter implements [session.Stream].
-func (c *streamConn) CountAsReporter() {
+func (c *streamConn) CountAsReporter() bool {
 	srv := c.trunk.srv
 	limits := srv.env.InUse()
 	if !c.isReporter && srv.counts.reporters.take(c.host, limits.MaxConns, limits.MaxConnsPerAddress) {
 		c.isReporter = true
 		c.uncount()
 	}
+	return c.isReporter
 }
 
 // onClose frees the place that the stream has.

@@ -109,13 +109,16 @@ func testLimitOfReporters(t *testing.T, maxConns, perAddress int) {
 	expect(t, first, "delete k\r\n", "CLIENT_ERROR")
 	expect(t, second, "lru_crawler metadump all\r\n", "CLIENT_ERROR")
 
-	beyond := report()
-	expect(t, open(), "mn\r\n", "ERROR Too many open connections\r\n")
+	beyond := open()
+	expect(t, beyond, anyReport, reportTaken)
+	if _, err := beyond.Read(make([]byte, 1)); err != io.EOF {
+		t.Errorf("a stream beyond the limit has %v after its report", err)
+	}
+	counted(1)
+
 	first.Close()
-	attunetest.Eventually(t, "the place of a closed reporter is taken", func() bool {
-		expect(t, beyond, anyReport, reportTaken)
-		return srv.Stats().Open == 1
-	})
+	attunetest.Eventually(t, "the place of a closed reporter is free", func() bool { return srv.counts.reporters.count() == 1 })
+	expect(t, open(), anyReport+"mn\r\n", reportTaken+"CLIENT_ERROR")
 	expect(t, open(), "mn\r\n", "MN\r\n")
 	counted(2)
 }

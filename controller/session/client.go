@@ -23,8 +23,8 @@ type Stream interface {
 	Expect(bytes int)
 	// TakeOver runs serve with the stream. Its reads fail soon after the controller has begun to stop.
 	TakeOver(serve func(net.Conn))
-	// CountAsReporter frees the stream's place among the connections, unless there are too many such streams.
-	CountAsReporter()
+	// CountAsReporter frees the stream's place among the connections. It returns false instead if there are too many such streams.
+	CountAsReporter() bool
 }
 
 // client is the other end of a session: its address, its rights, and the rule for its reads.

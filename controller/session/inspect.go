@@ -92,11 +92,13 @@ func (c Inspection) OutlastInput() { c.s.outlastsInput = !c.s.client.secure && !
 // IsStream reports whether the client is a proxy, on a stream of its trunk.
 func (c Inspection) IsStream() bool { return c.s.client.stream != nil }
 
-// ReserveForReports is called when a proxy has sent a report on the connection, which must be a stream. Up to a limit,
-// such a stream no longer counts as a connection. So its later batches are denied all other commands.
+// ReserveForReports is called when a proxy has sent a report on the connection, which must be a stream. Such a stream
+// no longer counts as a connection, and so is denied all other commands. If there are too many, it ends after the response.
 func (c Inspection) ReserveForReports() {
 	c.s.client.reports = true
-	c.s.client.stream.CountAsReporter()
+	if !c.s.client.stream.CountAsReporter() {
+		c.Close()
+	}
 }
 
 // TakeOver runs serve with the connection, which must be a stream, after the response so far. The connection is closed when serve

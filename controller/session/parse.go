@@ -17,7 +17,7 @@ func (s *Session) parse() (more bool, err error) {
 		return s.continueUpload(), nil
 	}
 	for s.n < min(s.maxBatch, len(s.work.batch)) || s.extendBatch() {
-		if s.n > 0 && s.work.batch[s.n-1].Kind == protocol.Login { // the next command may have another namespace, and other rights
+		if s.n > 0 && changesRights(s.work.batch[s.n-1].Kind) {
 			return true, nil
 		}
 		if s.skip > 0 {
@@ -139,3 +139,6 @@ func (p *pipeline) number(r *protocol.Request, used int) {
 		r.Number(&n.Numbering, uint32(after))
 	}
 }
+
+// changesRights reports whether the command after one of that kind may have another namespace, or other rights.
+func changesRights(kind protocol.Kind) bool { return kind == protocol.Login || kind == protocol.Report }
