@@ -1,8 +1,6 @@
 package route
 
 import (
-	"time"
-
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/readrule"
 )
@@ -14,12 +12,7 @@ import (
 //  2. A piece begins, and copies that item.
 //  3. The target executes the flush, which removes the copy.
 
-// secondFlush is the parts of a flush that are for the source of pieces.
-type secondFlush struct {
-	parts []flushPart
-	began time.Time // when the command did
-}
-
+// flushPart is the part of a flush for one shard.
 type flushPart struct {
 	number int
 	op     attune.Op
@@ -33,24 +26,17 @@ func (b *Batch) AddFlush(numbers []int, op *attune.Op) {
 			b.subFor(number).add(op, readrule.Rule{})
 			continue
 		}
-		if b.second == nil {
-			b.second = &secondFlush{began: time.Now()}
-		}
-		b.second.parts = append(b.second.parts, flushPart{number, *op})
+		b.second = append(b.second, flushPart{number, *op})
 	}
 }
 
-// startSecondFlush is called by Step when all sub-batches have ended. The new ones get what is left of the command's timeout.
+// startSecondFlush is called by Step when all sub-batches have ended. The new ones get a whole timeout, or a
+// target that does not respond would keep the flush from all former shards.
 func (b *Batch) startSecondFlush() {
 	second, ended := b.second, len(b.subs)
 	b.second = nil
-	for _, part := range second.parts {
+	for _, part := range second {
 		b.subFor(part.number).add(&part.op, readrule.Rule{})
-	}
-	for _, sub := range b.subs[ended:] {
-		if sub.exec.Timeout > 0 {
-			sub.exec.Timeout = max(sub.exec.Timeout-time.Since(second.began), time.Nanosecond)
-		}
 	}
 	b.waiting.Store(1)
 	b.router.send(b, b.subs[ended:], nil)

@@ -526,3 +526,26 @@ func (w *world) interruptPieces(strike func(*world, *machine)) {
 	w.must(w.have(deleted, ""))
 	l.finish()
 }
+
+// A flush that a dead controller keeps from some of the new shards must still reach the former shards that serve.
+func TestSimFlushDuringPiecesOutlastsADeadTarget(t *testing.T) {
+	everyLevel(t, outerLevels, inPieces(shape{controllers: 3, shards: 3, replicas: 1, durable: true}), func(w *world) {
+		all, reached := w.fill(w.n(1), "k", 300, "v"), w.atPiece(smallPieces, 0)
+		w.beginDividing(6)
+		w.awaitStep(reached)
+		w.kill(w.n(3))
+		time.Sleep(settling)
+		if hits := having(history.Hit, w.doAll(w.n(1), history.Get, all, "")); len(hits) < len(all)/2 {
+			w.t.Fatalf("only %d of %d items can be read", len(hits), len(all))
+		}
+		if err := w.pipelineOnce(w.n(1), "flush_all\r\n", "OK\r\n"); err == nil {
+			w.t.Error("the flush has succeeded without n3")
+		}
+		time.Sleep(settling)
+		if hits := having(history.Hit, w.doAll(w.n(1), history.Get, all, "")); len(hits) > 0 {
+			w.t.Errorf("%d of %d items have outlived the flush", len(hits), len(all))
+		}
+		w.start(w.n(3))
+		w.awaitDivided(6)
+	})
+}
