@@ -90,7 +90,7 @@ func (b *Book) HandOver() (await func(), unstored func() Due) {
 	last := b.ledger.settle()
 	await = func() { last.await(readWait) }
 	unstored = func() Due {
-		if last.hasStoredAll() && b.ledger.isNewest(last) {
+		if last.hasStoredAll() && b.ledger.isSettled() {
 			return nil
 		}
 		return b.debts.some(math.MaxInt)

@@ -32,11 +32,11 @@ type ledger struct {
 	losses *losses
 	wanted chan struct{} // wakes run
 
-	mu        sync.Mutex // guards the rest
-	accounts  map[string]*account
-	unwritten int64 // in bytes of memory
-	next      *Pass // nil unless a pass was asked for
-	newest    *Pass // the last one that was asked for, even if it is done
+	mu          sync.Mutex // guards the rest
+	accounts    map[string]*account
+	unwritten   int64 // in bytes of memory
+	next        *Pass // nil unless a pass was asked for
+	hasNewDebts bool  // one was added since the last call of settle
 }
 
 // account is the file of one user, whose name is empty for the clients without a login of their own.
@@ -194,6 +194,7 @@ func (l *ledger) add(as Login, d queued) *Pass {
 	defer l.mu.Unlock()
 	a := l.accountLocked(as.User)
 	a.payer = new(as)
+	l.hasNewDebts = true
 	if l.unwritten+d.size() > maxUnwritten {
 		a.changes.hasDropped = true
 		return nil
@@ -241,6 +242,7 @@ func (l *ledger) settle() *Pass {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.hasNewDebts = false
 	l.askLocked().isExact = true
 	return l.next
 }
@@ -249,15 +251,14 @@ func (l *ledger) settle() *Pass {
 func (l *ledger) askLocked() *Pass {
 	if l.next == nil {
 		l.next = &Pass{askedAt: time.Now(), done: make(chan struct{})}
-		l.newest = l.next
 		l.wanted <- struct{}{}
 	}
 	return l.next
 }
 
-// isNewest reports whether no pass was asked for after p.
-func (l *ledger) isNewest(p *Pass) bool {
+// isSettled reports whether no debt was added since the last call of settle.
+func (l *ledger) isSettled() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.newest == p
+	return !l.hasNewDebts
 }

@@ -129,6 +129,7 @@ func TestHandOverHasADebtThatFollowsItsLastPass(t *testing.T) {
 		oweDeletes(b, Login{}, "early")
 		await, unstored := b.HandOver()
 		await()
+		b.ledger.update() // as after a payment
 		if due := unstored(); len(due) > 0 {
 			t.Errorf("the files lack %v", due)
 		}
