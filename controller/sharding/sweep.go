@@ -52,11 +52,14 @@ func (mgr *Manager) sweep() {
 		for name := range mgr.storage.Backends {
 			err = errors.Join(err, mgr.sweepAndRelease(shardMap, name))
 		}
-		if err != nil && mgr.ctx.Err() == nil {
+		switch {
+		case errors.Is(err, errRetiring): // that takes a moment after each migration, and is no failure
+			mgr.sweeper.done.Store(false)
+		case err != nil && mgr.ctx.Err() == nil:
 			mgr.env.Log.Info("records of shards that have moved away stay in the backend for now", zap.Error(err))
 			mgr.sweeper.done.Store(false)
 			pause, retry = retry, min(2*retry, sweepRetry)
-		} else {
+		default:
 			retry = sweepEvery
 		}
 	}
