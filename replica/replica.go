@@ -160,6 +160,15 @@ func (r *Replica) Peek(key attune.Key, bump bool) attune.Item {
 	return it
 }
 
+// WasUsed reports whether an item was used after it was stored, as far as eviction knows.
+func (r *Replica) WasUsed(key attune.Key) bool {
+	s := r.Index.Segment(key.Hash)
+	s.Lock()
+	defer s.Unlock()
+	e := r.Index.Visible(s, &key)
+	return e != nil && e.Uses() > 0
+}
+
 // Get is Peek with the Value. One shorter than [kvadapter.Large] is appended to
 // buf[:0], growing it if it must; a larger one is shared and must not be
 // modified. An absent key is the zero Item and no error. Errors: [ErrMissing], and

@@ -75,8 +75,8 @@ func (rt *Router) Executing() int { return int(rt.executing.Load()) }
 // Close returns when all requests to peers have ended. The caller must first cancel the context passed to NewRouter.
 func (rt *Router) Close() { rt.forwarding.Close() }
 
-// ExecuteAll executes writes of distinct keys in the shards of a keyspace, which need not be in use by clients yet. It
-// returns the newest version that they were given, or an error if a write fails, or takes longer than timeout. A flush
+// ExecuteAll executes writes or reads of distinct keys in the shards of a keyspace, which need not be in use by clients yet. It
+// returns the newest version of their items, or an error if one fails, or takes longer than timeout. A flush
 // and [shard.VersionKey] go to every shard.
 func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []attune.Op, timeout time.Duration) (version attune.Version, err error) {
 	batch := rt.newBlockingBatch()
@@ -106,7 +106,8 @@ func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []att
 	defer batch.release()
 	for _, sub := range batch.subs {
 		for _, res := range sub.results {
-			if !res.Status.Changed() && res.Status != attune.NotFound {
+			isAbsent := res.Status == attune.NotFound || res.Status == attune.Miss
+			if !res.Status.Changed() && !isAbsent {
 				return 0, fmt.Errorf("shard %d: %w", sub.number, cmp.Or(res.Err, ErrDoesNotFit))
 			}
 			version = max(version, res.Item.Version)

@@ -59,5 +59,5 @@
 //	migration.go    the steps of a change of a keyspace; migration_protect.go: the items that it must not evict
 //	copy_memory.go  makes room for the copies, for migration_memory.go
 //	pieces.go       a change that is a series of migrations; pieces_memory.go: how its shards share their room
-//	copier.go       copies the items; keytexts.go: their keys; changes.go: the keys that change meanwhile
+//	copier.go       copies the items; keytexts.go: their keys; changes.go: the keys that change meanwhile; copier_use.go: the use of the items
 package sharding

@@ -11,7 +11,7 @@ import (
 )
 
 // During a change in pieces, the former and the new shards divide the one share of their keyspace by the slots that they have. One
-// piece counts for both. Only the source knows which items are in use, so the new shards are favored, and the source evicts.
+// piece counts for both. The source knows best which items are in use, so the new shards are favored, and the source evicts.
 
 // emptyIndex is about what a replica without items counts against the memory limit, in bytes.
 const emptyIndex = 96 << 10
