@@ -19,6 +19,8 @@ const (
 	// failed sweep doubles from that to sweepRetry.
 	sweepEvery = time.Second
 	sweepRetry = time.Minute
+	// maxPostponed is how often in a row a sweep waits for the source of a migration to close, before that counts as a failure.
+	maxPostponed = 30
 )
 
 // sweeper deletes, from memcached or Valkey servers, the records of shards that have moved to other controllers. A
@@ -37,7 +39,7 @@ func (s *sweeper) await() {
 // sweep runs a sweep after the start, because shards may have moved while this controller was down, and after each
 // move. It returns when the manager closes.
 func (mgr *Manager) sweep() {
-	retry := sweepEvery
+	retry, postponed := sweepEvery, 0
 	for pause := sweepEvery; sleep.For(mgr.ctx, pause); {
 		pause = sweepEvery
 		if mgr.Health() != nil || mgr.sweeper.done.Swap(true) {
@@ -53,14 +55,15 @@ func (mgr *Manager) sweep() {
 			err = errors.Join(err, mgr.sweepAndRelease(shardMap, name))
 		}
 		switch {
-		case errors.Is(err, errRetiring): // that takes a moment after each migration, and is no failure
+		case errors.Is(err, errRetiring) && postponed < maxPostponed:
+			postponed++
 			mgr.sweeper.done.Store(false)
 		case err != nil && mgr.ctx.Err() == nil:
 			mgr.env.Log.Info("records of shards that have moved away stay in the backend for now", zap.Error(err))
 			mgr.sweeper.done.Store(false)
 			pause, retry = retry, min(2*retry, sweepRetry)
 		default:
-			retry = sweepEvery
+			retry, postponed = sweepEvery, 0
 		}
 	}
 }
