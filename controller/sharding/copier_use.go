@@ -1,36 +1,58 @@
 package sharding
 
 import (
-	"slices"
+	"context"
 	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/resource/sleep"
 )
 
-// copiesSpread is the time in which copies usually reach all replicas of the target. A replica ignores the reads of its peers
-// for items that it does not have yet.
-const copiesSpread = 50 * time.Millisecond
+const (
+	// copiesSpread is the time in which copies usually reach all replicas of the target. A replica ignores the reads of its peers
+	// for items that it does not have yet.
+	copiesSpread = 50 * time.Millisecond
+	// passUseTimeout bounds the delay of a piece.
+	passUseTimeout = 5 * time.Second
+)
 
-// passUse reads the copies of those items that were used in the old shard. A new shard that has to evict would otherwise take them
+// passUse reads the copies of those items that were used in the source. A new shard that has to evict would otherwise take them
 // for unused. It gives up at an error, as the copies are complete without it.
-func (c *copier) passUse() {
-	var used [][]byte
-	for text := range c.texts.all() {
-		if c.old.Replica.WasUsed(c.old.Key(string(text))) {
-			used = append(used, text)
-		}
-	}
-	if len(used) == 0 || !sleep.For(c.ctx, copiesSpread) {
+func (m *migration) passUse() {
+	targetMayEvict := m.isPiece() && m.evicts()
+	missesAreLookedUp := m.manager.env.InUse().WarmFrom != ""
+	if !targetMayEvict || missesAreLookedUp || len(m.copiers) == 0 {
 		return
 	}
-	for texts := range slices.Chunk(used, copyKeys) {
-		reads := make([]attune.Op, len(texts))
-		for i, text := range texts {
-			reads[i] = attune.Op{Verb: attune.Get, Key: c.old.Key(string(text))}
+	ctx, cancel := context.WithTimeout(m.ctx, passUseTimeout)
+	defer cancel()
+	sleep.For(ctx, copiesSpread)
+	for _, c := range m.copiers {
+		for reads := range c.readsOfUsed {
+			began := time.Now()
+			_, err := c.router.ExecuteAll(ctx, c.to, reads, passUseTimeout)
+			if err != nil || !sleep.For(ctx, time.Since(began)) { // clients get half of the time
+				return
+			}
 		}
-		if _, err := c.router.ExecuteAll(c.ctx, c.to, reads, copyTimeout); err != nil {
-			return
+	}
+}
+
+// readsOfUsed yields a read for each copied item that was used in the old shard, in batches of up to copyKeys.
+func (c *copier) readsOfUsed(yield func([]attune.Op) bool) {
+	var reads []attune.Op
+	for text := range c.texts.all() {
+		if key := c.old.Key(string(text)); c.old.Replica.WasUsed(key) {
+			reads = append(reads, attune.Op{Verb: attune.Get, Key: key})
 		}
+		if len(reads) == copyKeys {
+			if !yield(reads) {
+				return
+			}
+			reads = nil
+		}
+	}
+	if len(reads) > 0 {
+		yield(reads)
 	}
 }
