@@ -2,6 +2,7 @@ package controller
 
 import (
 	"fmt"
+	"io"
 	"regexp"
 	"strings"
 	"testing"
@@ -60,29 +61,99 @@ func TestExplainSaysWhyAndWhenAKeyWasRemoved(t *testing.T) {
 	}
 }
 
+// watchEvictions watches a controller until stop is called, which returns the time at which each key was evicted.
+func watchEvictions(t *testing.T, n *Node) (stop func() map[string]time.Time) {
+	t.Helper()
+	watcher := dial(t, n)
+	watcher.ask("watch evictions\r\n", "OK\r\n")
+	watcher.SetDeadline(time.Time{})
+	received := make(chan []byte, 1)
+	go func() {
+		lines, _ := io.ReadAll(watcher.r) // it ends with the error of the closed connection
+		received <- lines
+	}()
+	return func() map[string]time.Time {
+		time.Sleep(time.Second) // for the lines that are in transit
+		watcher.Close()
+		times := make(map[string]time.Time)
+		for line := range strings.Lines(string(<-received)) {
+			var seconds, microseconds, number int64
+			var key string
+			if _, err := fmt.Sscanf(line, "ts=%d.%d gid=%d type=eviction key=%s", &seconds, &microseconds, &number, &key); err != nil {
+				t.Fatalf("%q: %v", line, err)
+			}
+			times[key] = time.Unix(seconds, microseconds*1000)
+		}
+		return times
+	}
+}
+
+// The ages are compared with those that watch reports, because an idle cache may still evict: the index keeps some of the
+// memory of collected tombstones, which then counts against the limit.
 func TestExplainNamesEvictionsAsFarAsItRemembers(t *testing.T) {
 	t.Parallel()
 	attunetest.Slow(t)
+	const (
+		keys = 3000
+		idle = 10 * time.Second
+		// Records and answers have whole seconds, and the record may be that of a peer, which evicts a little later.
+		precision = 1100 * time.Millisecond
+		// The tombstones of 10 s of writes count as much as three items, and each controller may evict three others.
+		mostIdleEvictions = 9
+	)
+	wording := regexp.MustCompile(`^(evicted|no record: .* more than) (\d+)s ago(, for lack of memory .*)?$`)
+	type miss struct {
+		key, why string
+		answered time.Time
+	}
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		simnet.Run(t, level.String(), func(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.MemoryLimit = 8 << 20 })
 			time.Sleep(time.Minute)
+			stopWatch := watchEvictions(t, nodes[0])
 			c := dial(t, nodes[0])
-			const keys = 3000
 			for i := range keys {
 				c.set(fmt.Sprint("key", i), pattern(20_000, i))
 				time.Sleep(10 * time.Millisecond)
 			}
-			time.Sleep(10 * time.Second)
-			evicted, forgotten := 0, 0
+			lastWrite := time.Now()
+			time.Sleep(idle)
+			var misses []miss
 			for i := 0; i < keys; i += 10 {
-				switch x := c.stats(fmt.Sprint("explain key", i)); {
-				case regexp.MustCompile(`^evicted [1-4]\ds ago`).MatchString(x["why"]):
+				key := fmt.Sprint("key", i)
+				if x := c.stats("explain " + key); x["get"] != "hit" {
+					misses = append(misses, miss{key, x["why"], time.Now()})
+				}
+			}
+
+			evictedAt := stopWatch()
+			idleEvictions := 0
+			for _, at := range evictedAt {
+				if at.After(lastWrite) {
+					idleEvictions++
+				}
+			}
+			if idleEvictions > mostIdleEvictions {
+				t.Errorf("the idle cache has evicted %d items", idleEvictions)
+			}
+			evicted, forgotten := 0, 0
+			for _, m := range misses {
+				at, wasEvicted := evictedAt[m.key]
+				parts := wording.FindStringSubmatch(m.why)
+				if !wasEvicted || parts == nil {
+					t.Errorf("%s: %s; watch has its eviction: %t", m.key, m.why, wasEvicted)
+					continue
+				}
+				stated, _ := time.ParseDuration(parts[2] + "s")
+				age := m.answered.Sub(at).Round(time.Millisecond)
+				hasRecord := parts[1] == "evicted"
+				switch {
+				case hasRecord && (stated-age).Abs() < precision:
 					evicted++
-				case regexp.MustCompile(`^no record: .* more than (9|[1-4]\d)s ago$`).MatchString(x["why"]):
+				case !hasRecord && idle-time.Second <= stated && stated <= age:
 					forgotten++
-				case x["get"] != "hit":
-					t.Errorf("key%d: %s", i, x["why"])
+				default:
+					t.Errorf("%s was evicted %v ago, but explain says: %s", m.key, age, m.why)
 				}
 			}
 			if evicted < 30 || forgotten < 30 {
