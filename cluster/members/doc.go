@@ -1,4 +1,4 @@
-// Package members knows who is in the cluster, apart from the links between them.
+// Package members keeps the membership table of the cluster, without the links between the members.
 //
 // It does no I/O and starts no goroutine. Package cluster passes on what gossip and handshakes report, and asks whom to
 // dial or to search for. Other packages use only [Member] and the types of its fields, which they get from there.
