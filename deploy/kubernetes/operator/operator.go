@@ -121,13 +121,7 @@ func (r *Reconciler) advance(ctx context.Context, res *unstructured.Unstructured
 	s.Stale = s.Stale || changed
 	step := rollout.Next(s, goal)
 	if step.Phase == rollout.Ready {
-		// A missing login leaves the cluster ready, as it must go on scaling for the other applications.
-		noLogin := c.IssueLogins(ctx, s, a.Spec.Applications)
-		step, err := r.autoscale(ctx, res, a, s)
-		if noLogin != nil && step.Phase == rollout.Ready {
-			step.Message = noLogin.Error()
-		}
-		return step, err
+		return r.maintain(ctx, res, a, c, s)
 	}
 	if done, err := c.Do(ctx, step, goal); err != nil {
 		step.Message += ": " + err.Error()
@@ -135,6 +129,17 @@ func (r *Reconciler) advance(ctx context.Context, res *unstructured.Unstructured
 		r.record(res, step)
 	}
 	return step, nil
+}
+
+// maintain issues the logins of a cluster that is ready, and scales it. A missing login leaves the cluster ready, as it must go on
+// scaling for the other applications.
+func (r *Reconciler) maintain(ctx context.Context, res *unstructured.Unstructured, a *attune, c rollout.Cluster, s *rollout.State) (rollout.Step, error) {
+	noLogin := c.IssueLogins(ctx, s, a.Spec.Applications)
+	step, err := r.autoscale(ctx, res, a, s)
+	if noLogin != nil && step.Phase == rollout.Ready {
+		step.Message = noLogin.Error()
+	}
+	return step, err
 }
 
 // autoscale sets spec.controllers of a cluster that is ready, as a HorizontalPodAutoscaler would.
