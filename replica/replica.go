@@ -169,6 +169,16 @@ func (r *Replica) WasUsed(key attune.Key) bool {
 	return e != nil && e.Uses() > 0
 }
 
+// NoteUse makes eviction treat an item as if it was read, although no client has fetched it. It ignores an absent key.
+func (r *Replica) NoteUse(key attune.Key) {
+	s := r.Index.Segment(key.Hash)
+	s.Lock()
+	defer s.Unlock()
+	if e := r.Index.Visible(s, &key); e != nil {
+		r.Policy.NoteUse(e, r.Index.Now())
+	}
+}
+
 // Get is Peek with the Value. One shorter than [kvadapter.Large] is appended to
 // buf[:0], growing it if it must; a larger one is shared and must not be
 // modified. An absent key is the zero Item and no error. Errors: [ErrMissing], and

@@ -16,12 +16,11 @@ const (
 	passUseTimeout = 5 * time.Second
 )
 
-// passUse reads the copies of those items that were used in the source. A new shard that has to evict would otherwise take them
+// passUse tells the new shards which of the copied items were used in the source. A shard that has to evict would otherwise take them
 // for unused. It gives up at an error, as the copies are complete without it.
 func (m *migration) passUse() {
 	targetMayEvict := m.isPiece() && m.evicts()
-	missesAreLookedUp := m.manager.env.InUse().WarmFrom != ""
-	if !targetMayEvict || missesAreLookedUp || len(m.copiers) == 0 {
+	if !targetMayEvict || len(m.copiers) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, passUseTimeout)
@@ -43,7 +42,7 @@ func (c *copier) readsOfUsed(yield func([]attune.Op) bool) {
 	var reads []attune.Op
 	for text := range c.texts.all() {
 		if key := c.old.Key(string(text)); c.old.Replica.WasUsed(key) {
-			reads = append(reads, attune.Op{Verb: attune.Get, Key: key})
+			reads = append(reads, attune.Op{Verb: attune.Get, Mode: attune.Copy | attune.NoBump, Key: key})
 		}
 		if len(reads) == copyKeys {
 			if !yield(reads) {

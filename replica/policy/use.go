@@ -72,6 +72,11 @@ func (u *use) nextRound(now uint64) {
 // NoteRead records a read by a client of this controller.
 func (p *Policy) NoteRead(e *index.Entry, now uint64) {
 	e.SetFetched()
+	p.NoteUse(e, now)
+}
+
+// NoteUse records a use that the other replicas do not see. It is reported to them if they may have to evict.
+func (p *Policy) NoteUse(e *index.Entry, now uint64) {
 	if p.use.note(e, now) && p.use.underPressure() {
 		p.reads.add(e.Hash())
 	}

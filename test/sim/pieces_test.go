@@ -237,6 +237,20 @@ func TestSimWatchLeavesOutThePieces(t *testing.T) {
 	})
 }
 
+// The new shards learn that an overwritten item is in use. That must not look like a read to clients.
+func TestSimPiecesMarkNoItemAsFetched(t *testing.T) {
+	everyLevel(t, outerLevels, inPieces(shape{controllers: 3, shards: 2}), func(w *world) {
+		w.fill(w.n(1), "k", 100, "old")
+		overwritten := w.fill(w.n(1), "k", 100, "new")
+		w.migrate("", "shards=3")
+		for _, m := range w.machines {
+			for _, key := range overwritten {
+				w.say(m, "mg "+key+" u h\r\n", "HD h0\r\n")
+			}
+		}
+	})
+}
+
 // Between pieces the keys are in two shards, and writes to different keys could overtake each other.
 func TestSimKeyspaceWithOneShardChangesInOneStep(t *testing.T) {
 	everyLevel(t, linearizableOnly, inPieces(shape{controllers: 3, shards: 2, keyspaces: "one: shards=1"}), func(w *world) {
