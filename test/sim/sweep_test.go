@@ -50,3 +50,35 @@ func TestSimSweepSparesARetiredShardThatIsStillOpen(t *testing.T) {
 		}
 	})
 }
+
+// A peer closes a retired shard within a moment, so the wait for that is only reported when it lasts.
+func TestSimSweepReportsALongWaitForARetiredShard(t *testing.T) {
+	const (
+		items   = 60
+		closing = 2 * time.Minute
+		closed  = "closed a replica whose keys have moved" // is logged before the replica counts as closed
+		waits   = "records of shards that have moved away stay in the backend for now"
+	)
+	s := coldTrio
+	s.shards, s.replicas, s.sharers, s.durable = 3, 1, 3, true
+	everyLevel(t, linearizableOnly, s, func(w *world) {
+		w.say(w.n(1), "flush_all\r\n", "OK\r\n")
+		w.fill(w.n(1), "item", items, "v")
+		w.journal.delayAt(closed, closing)
+		w.migrate("", "shards=2")
+		w.awaitMessage(closed)
+		w.kill(w.n(1))
+		w.start(w.n(1)) // a sweep is due after each start
+		before := w.journal.count(waits)
+		time.Sleep(20 * time.Second)
+		early := w.journal.count(waits) - before
+		time.Sleep(20 * time.Second)
+		if late := w.journal.count(waits) - before; early > 0 || late == 0 {
+			w.t.Errorf("the wait is reported %d times after 20 s, and %d times after 40 s", early, late)
+		}
+		time.Sleep(2 * closing)
+		if records := w.n(1).records(); records != items {
+			w.t.Errorf("%d records are left of %d items", records, items)
+		}
+	})
+}
