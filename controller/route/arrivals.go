@@ -69,10 +69,10 @@ func (a *Arrivals) Sample() (keys [][]byte) {
 	return slices.CompactFunc(keys, bytes.Equal)
 }
 
-// CountRound counts the commands of a round of a Batch.
-func (p *Pass) CountRound(r Round) {
-	p.counts.commands.Add(uint64(r.Commands))
-	p.counts.forwarded.Add(uint64(r.Forwarded))
+// CountWave counts the commands of a wave of a Batch.
+func (p *Pass) CountWave(w Wave) {
+	p.counts.commands.Add(uint64(w.Commands))
+	p.counts.forwarded.Add(uint64(w.Forwarded))
 }
 
 // CountLocal counts the commands that the connection has executed without a Batch, from the first command of its last

@@ -13,8 +13,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// The sub-batches of a round are replicated concurrently, and on a peer they have one deadline.
-func TestRoundExtendsABoundedSizeOfValues(t *testing.T) {
+// The sub-batches of a wave are replicated concurrently, and on a peer they have one deadline.
+func TestWaveExtendsABoundedSizeOfValues(t *testing.T) {
 	const shards, listBytes = 64, 400 << 10 // two lists fit the share of a shard
 	cfg := config.Default()
 	cfg.MaxItemSize = 4 * listBytes
@@ -34,7 +34,7 @@ func TestRoundExtendsABoundedSizeOfValues(t *testing.T) {
 		executed  int
 	}{
 		"lists that fit the share":        {allowance{bounded: true}, listBytes, 2},
-		"a larger list, first in a round": {allowance{bounded: true, first: true}, 3 * listBytes, 1},
+		"a larger list, first in a wave": {allowance{bounded: true, first: true}, 3 * listBytes, 1},
 		"a larger list in another shard":  {allowance{bounded: true}, 3 * listBytes, 0},
 		"a sender that needs all results": {allowance{}, listBytes, 4},
 	} {

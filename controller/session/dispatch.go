@@ -75,7 +75,7 @@ func (d *dispatcher) place(rt *route.Router, table *route.Table, end int) waitKi
 	d.gate.Arrivals.Note(d.commands.work.batch[d.commands.next].Op.Key.Text, d.exec.Turn)
 	number, values := 0, 0
 	var together concurrentOps
-	several := d.routedBatch != nil // a batch left from an earlier round has results of later commands
+	several := d.routedBatch != nil // a batch left from an earlier wave has results of later commands
 	for d.placed = d.commands.next; d.placed < end; d.placed++ {
 		r := &d.commands.work.batch[d.placed]
 		if r.Kind == protocol.Reply || r.Kind == protocol.Noop || r.Kind == protocol.End {
@@ -146,16 +146,16 @@ func (d *dispatcher) startBatch(end int) waitKind {
 	return d.awaitBatch()
 }
 
-// awaitBatch continues the routed batch, and collects its results once its round has ended.
+// awaitBatch continues the routed batch, and collects its results once its wave has ended.
 func (d *dispatcher) awaitBatch() waitKind {
 	if !d.routedBatch.Step(d.exec.Turn) {
 		return waitBatch
 	}
-	round := d.routedBatch.Collect(d.commands.next)
-	d.pass.CountRound(round)
-	d.placed = round.End
-	d.disconnect = d.disconnect || round.Disconnect
-	d.expectValues(round)
+	wave := d.routedBatch.Collect(d.commands.next)
+	d.pass.CountWave(wave)
+	d.placed = wave.End
+	d.disconnect = d.disconnect || wave.Disconnect
+	d.expectValues(wave)
 	d.repayResults()
 	return waitNothing
 }

@@ -27,7 +27,7 @@ type dispatcher struct {
 	sampler  *sampler
 
 	rejection  error // why the current command is rejected, or nil
-	disconnect bool  // the connection must be closed after this batch: see route.Round
+	disconnect bool  // the connection must be closed after this batch: see route.Wave
 	// failedShards has the errors for the rest of the batch, by the shards that have failed in it: see failureOfShard.
 	failedShards map[shardUse]error
 

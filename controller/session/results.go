@@ -43,10 +43,10 @@ func (d *dispatcher) repayResults() {
 	d.forResults = needed
 }
 
-// expectValues updates the expected size of further values from a finished round of the routed batch.
-func (d *dispatcher) expectValues(round route.Round) {
-	expected := round.Bytes / max(round.Values, 1) * 3 / 2
-	if round.Stopped {
+// expectValues updates the expected size of further values from a finished wave of the routed batch.
+func (d *dispatcher) expectValues(wave route.Wave) {
+	expected := wave.Bytes / max(wave.Values, 1) * 3 / 2
+	if wave.Stopped {
 		expected = max(expected, 2*d.valueSize, 2*leastValue)
 	}
 	d.valueSize = min(cmp.Or(expected, d.valueSize), route.MaxResults)
