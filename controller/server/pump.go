@@ -22,11 +22,12 @@ type pump struct {
 	socket           net.Conn
 	reading, writing sync.WaitGroup
 
-	mu       sync.Mutex // guards the rest
-	taken    sync.Cond  // in has shrunk, or stopped was set
-	in       []byte
-	out      []byte // while there is any, a goroutine writes it
-	readErr  error  // it follows in
+	mu       sync.Mutex   // guards the rest
+	taken    sync.Cond    // in has shrunk, or stopped was set
+	in       []byte       // a part of inBuffer
+	inBuffer *inputBuffer // nil while in is empty
+	out      []byte       // the beginning of an outputBuffer; while there is any, a goroutine writes it
+	readErr  error        // it follows in
 	writeErr error
 	stopped  bool                  // nothing more is to be read
 	ready    func(inDelivery bool) // the notification that was asked for, or nil
@@ -36,6 +37,17 @@ type pump struct {
 }
 
 var _ wire = (*pump)(nil)
+
+// A pump borrows its buffers, so that the bytes that pass through it leave no garbage.
+type (
+	inputBuffer  [session.InputSize]byte
+	outputBuffer [session.HighWater]byte
+)
+
+var (
+	inputBuffers  = sync.Pool{New: func() any { return new(inputBuffer) }}
+	outputBuffers = sync.Pool{New: func() any { return new(outputBuffer) }}
+)
 
 func (srv *Server) newPump(c net.Conn, report func(inDelivery bool)) *pump {
 	p := &pump{srv: srv, socket: c}
@@ -52,7 +64,7 @@ const firstRead = 2 << 10
 func (p *pump) receive() {
 	first := make([]byte, firstRead)
 	isBehind := false
-	for room := session.InputSize; room > 0; {
+	for room := session.InputSize; room > 0; room = p.awaitInputRoom() {
 		var input []byte
 		var err error
 		if !isBehind {
@@ -61,29 +73,30 @@ func (p *pump) receive() {
 			input = first[:n]
 		}
 		mayHaveMore := isBehind || len(input) == len(first)
+		var borrowed *inputBuffer
 		if mayHaveMore && len(input) < room && err == nil {
-			input, err = p.readOn(input, room)
+			borrowed = inputBuffers.Get().(*inputBuffer)
+			input, err = p.readOn(input, borrowed[:room])
 		}
 		isBehind = len(input) == room && err == nil
-		room = p.deliver(input, isBehind, err)
+		p.deliver(input, isBehind, err)
+		if borrowed != nil {
+			inputBuffers.Put(borrowed)
+		}
 	}
 }
 
-var inputBuffers = sync.Pool{New: func() any { return new([session.InputSize]byte) }}
-
-// readOn returns first and the input that has arrived behind it, up to size bytes. A multi-get that reached its session in two parts would
-// take two barriers. Package net has no read that does not wait, so this waits for up to a millisecond.
-func (p *pump) readOn(first []byte, size int) ([]byte, error) {
-	buffer := inputBuffers.Get().(*[session.InputSize]byte)
-	defer inputBuffers.Put(buffer)
-	had := copy(buffer[:], first)
+// readOn fills buffer with first and the input that has arrived behind it, and returns these bytes. A multi-get that reached its session in two
+// parts would take two barriers. Package net has no read that does not wait, so this waits for up to a millisecond.
+func (p *pump) readOn(first, buffer []byte) ([]byte, error) {
+	had := copy(buffer, first)
 	p.setReadDeadline(time.Now().Add(time.Millisecond))
-	n, err := p.socket.Read(buffer[had:size])
+	n, err := p.socket.Read(buffer[had:])
 	p.setReadDeadline(time.Time{})
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		err = nil
 	}
-	return bytes.Clone(buffer[:had+n]), err
+	return buffer[:had+n], err
 }
 
 // setReadDeadline leaves the deadline by which the pump was stopped.
@@ -95,10 +108,16 @@ func (p *pump) setReadDeadline(at time.Time) {
 	}
 }
 
-// deliver takes the result of a read, and waits until there is room for more. It returns that in bytes, or 0 if reading is over.
-func (p *pump) deliver(input []byte, isBehind bool, err error) (room int) {
+// deliver copies the result of a read, for which there must be room.
+func (p *pump) deliver(input []byte, isBehind bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if len(p.in)+len(input) > cap(p.in) {
+		if p.inBuffer == nil {
+			p.inBuffer = inputBuffers.Get().(*inputBuffer)
+		}
+		p.in = append(p.inBuffer[:0], p.in...)
+	}
 	p.in, p.readErr = append(p.in, input...), err
 	p.isBehind = isBehind
 	p.notifyLocked()
@@ -106,7 +125,13 @@ func (p *pump) deliver(input []byte, isBehind bool, err error) (room int) {
 		p.caughtUp()
 		p.caughtUp = nil
 	}
-	for err == nil && !p.stopped {
+}
+
+// awaitInputRoom waits until there is room for more input. It returns that in bytes, or 0 if reading is over.
+func (p *pump) awaitInputRoom() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for p.readErr == nil && !p.stopped {
 		if len(p.in) < session.InputSize {
 			return session.InputSize - len(p.in)
 		}
@@ -138,7 +163,8 @@ func (p *pump) TryRead(b []byte) (int, error) {
 	n := copy(b, p.in)
 	p.in = p.in[n:]
 	if len(p.in) == 0 {
-		p.in = nil
+		inputBuffers.Put(p.inBuffer)
+		p.in, p.inBuffer = nil, nil
 	}
 	p.taken.Signal()
 	return n, nil
@@ -154,6 +180,9 @@ func (p *pump) TryWrite(segments [][]byte) (int, error) {
 	had := len(p.out)
 	for i, segment := range segments {
 		n := min(len(segment), session.HighWater-len(p.out))
+		if n > 0 && p.out == nil {
+			p.out = outputBuffers.Get().(*outputBuffer)[:0]
+		}
 		p.out = append(p.out, segment[:n]...)
 		segments[i] = segment[n:]
 	}
@@ -172,9 +201,10 @@ func (p *pump) send() {
 		p.mu.Unlock()
 		n, err := p.socket.Write(out)
 		p.mu.Lock()
-		p.out, p.writeErr = p.out[n:], err
+		p.out, p.writeErr = append(p.out[:0], p.out[n:]...), err
 		p.notifyLocked()
 	}
+	outputBuffers.Put((*outputBuffer)(p.out[:session.HighWater]))
 	p.out = nil
 }
 

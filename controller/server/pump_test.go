@@ -1,9 +1,11 @@
 package server
 
 import (
+	"fmt"
 	"io"
 	"net"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -79,5 +81,32 @@ func TestDrainServesAConnectionForItsGraceAndThenDismissesIt(t *testing.T) {
 		if err := <-drained; err != nil {
 			t.Error(err)
 		}
+	})
+}
+
+// The pumps share their buffers, so a pump must not touch one that it has returned.
+func TestPumpsKeepLongValuesApart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := testConfig()
+		cfg.Listen, cfg.Hooks.Goroutines = nil, true
+		srv := start(t, cfg)
+		var clients sync.WaitGroup
+		for i := range 4 {
+			clients.Go(func() {
+				client := dialPipe(srv)
+				defer client.Close()
+				for _, repeats := range []int{1, 300, 5000, 30_000} {
+					value := strings.Repeat(fmt.Sprint("client", i), repeats)
+					go fmt.Fprintf(client, "set k%d 0 0 %d\r\n%s\r\nget k%[1]d\r\n", i, len(value), value)
+					want := fmt.Sprintf("STORED\r\nVALUE k%d 0 %d\r\n%s\r\nEND\r\n", i, len(value), value)
+					got := make([]byte, len(want))
+					if _, err := io.ReadFull(client, got); err != nil || string(got) != want {
+						t.Errorf("client %d gets another value than its %d bytes: %v", i, len(value), err)
+						return
+					}
+				}
+			})
+		}
+		clients.Wait()
 	})
 }
