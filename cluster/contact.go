@@ -47,10 +47,10 @@ func (d *discovery) exchange(addr string, why reason) error {
 	}
 	// The address may belong to this controller without isSelf recognizing it. So a seed counts as reached only if
 	// there is a live peer.
-	alive, _ := d.members.Addresses()
+	hasLivePeer := d.members.CountAlive() > 0
 	s := &d.seeds
 	s.mu.Lock()
-	firstReached := isSeed && err == nil && len(alive) > 0 && !s.reached
+	firstReached := isSeed && err == nil && hasLivePeer && !s.reached
 	s.reached = s.reached || firstReached
 	s.mu.Unlock()
 	if firstReached {

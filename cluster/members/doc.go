@@ -1,7 +1,7 @@
 // Package members keeps the membership table of the cluster, without the links between the members.
 //
 // It does no I/O and starts no goroutine. Package cluster passes on what gossip and handshakes report, and asks whom to
-// dial or to search for. Other packages use only [Member] and the types of its fields, which they get from there.
+// dial or to search for. Other packages get each [Member] from there, and use no Table.
 //
 // Each controller announces a [Meta] of at most 512 bytes. A [Table] keeps the latest one of each peer, and adds what no
 // controller can announce: whether it is alive, and whether it has left or failed. A Member is the result. A dead member
