@@ -118,7 +118,7 @@ func TestFullFleetGrowsAndGetsAKeyspace(t *testing.T) {
 	f.serve(3, serve)
 	fill(4)
 	grow := regexp.MustCompile(`attune (shards --client-hashing) '(.+)(\?.+)'`).FindStringSubmatch(f.page("client-hashing.md"))
-	operate(grow[1]+" "+grow[2]+","+f.addr(3, 11211)+grow[3]+" --evict", "Items evicted to make room: [1-9]")
+	operate(grow[1]+" "+grow[2]+","+f.addr(3, 11211)+grow[3]+" --evict", "they move in pieces")
 	// The old shards and the moves of the new ones take memory for about a second more, so a first pass may fill only half of it.
 	attunetest.Eventually(t, "the items take most of the 64 MiB that two copies leave", func() bool {
 		fill(4)
