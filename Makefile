@@ -147,7 +147,7 @@ kubernetes-tools:
 	$(call stage,Kubernetes tools) $(KUBERNETES) && $(LAZY_GC) go build -ldflags '-s -w' -o ../../bin/tools/ tool
 
 lint-kubernetes: bin/tools/staticcheck
-	$(call stage,Kubernetes linters) $(KUBERNETES) && $(LAZY_GC) go vet ./... && $(LAZY_GC) staticcheck ./...
+	$(call stage,Kubernetes linters) $(KUBERNETES) && $(LAZY_GC) go vet ./... && $(LAZY_GC) go fix -diff ./... && $(LAZY_GC) staticcheck ./...
 
 # Chart and operator against an API server without nodes.
 test-kubernetes: kubernetes-tools

@@ -14,7 +14,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
@@ -57,7 +56,7 @@ func TestAPIServer(t *testing.T) {
 			s.Client, err = client.New(config, client.Options{FieldValidation: "Strict"})
 			check(t, err)
 			labels := map[string]string{"pod-security.kubernetes.io/warn": "restricted"}
-			check(t, s.Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}}))
+			check(t, s.Create(t.Context(), &corev1.Namespace{Name: name, Labels: labels}))
 			test(s)
 		})
 	}
@@ -174,7 +173,7 @@ func testOperator(s server) {
 	check(t, s.Patch(ctx, o, s.patch("spec: {settings: {join: elsewhere}}")))
 	reconcile(o, "phase:Refused")
 
-	check(t, s.Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: "taken"}}))
+	check(t, s.Create(ctx, &corev1.ConfigMap{Namespace: s.namespace, Name: "taken"}))
 	reconcile(s.create("taken", values{}), "does not belong to this Attune")
 }
 

@@ -151,7 +151,7 @@ func (n namespace) replacesAll(change func()) {
 	const list = "kubectl get pods -o jsonpath={.items[*].metadata.uid} " + pods
 	before := n.run(list)
 	change()
-	for _, uid := range strings.Fields(n.run(list)) {
+	for uid := range strings.FieldsSeq(n.run(list)) {
 		if strings.Contains(before, uid) {
 			n.Errorf("pod %s was not replaced", uid)
 		}

@@ -44,7 +44,7 @@ func (c Cluster) execute(ctx context.Context, s *State, step Step, g Goal) error
 	if s.Volumes && (step.Action == Shrink || step.Action == Rejoin) {
 		// A later pod that reused this volume would not join the cluster. The StatefulSet's retention policy is no
 		// alternative: scaling the StatefulSet to 0 by hand would delete all data.
-		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: c.Namespace, Name: "data-" + p.Name}}
+		claim := &corev1.PersistentVolumeClaim{Namespace: c.Namespace, Name: "data-" + p.Name}
 		if err := c.Client.Delete(ctx, claim); client.IgnoreNotFound(err) != nil {
 			return err
 		}
