@@ -34,7 +34,7 @@ func TestWaveExtendsABoundedSizeOfValues(t *testing.T) {
 		executed  int
 	}{
 		"lists that fit the share":        {allowance{bounded: true}, listBytes, 2},
-		"a larger list, first in a wave": {allowance{bounded: true, first: true}, 3 * listBytes, 1},
+		"a larger list, first in a wave":  {allowance{bounded: true, first: true}, 3 * listBytes, 1},
 		"a larger list in another shard":  {allowance{bounded: true}, 3 * listBytes, 0},
 		"a sender that needs all results": {allowance{}, listBytes, 4},
 	} {
