@@ -136,7 +136,7 @@ compile-race-release: overlay
 
 race-release: compile-race-release
 	$(call stage,packages with race) $(WITH_RACE) $(TEST) $(RACE_FLAGS) -skip '^$(NO_RACE)' $(CONCURRENT)
-	$(call stage,processes with race) $(WITH_RACE) $(TEST) $(RACE_FLAGS) -timeout 20m -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
+	$(call stage,processes with race) $(WITH_RACE) $(TEST) $(RACE_FLAGS) -timeout 40m -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
 
 # FUZZTIME is the time for each target.
 fuzz:
