@@ -63,6 +63,8 @@ LAZY_GC = GOGC=400
 # $(call stage,NAME) before a command prints how long the command has taken.
 stage = stage_name='$(1)'; . scripts/stage.sh;
 TEST = go test -vet=off -p $(AT_ONCE) -timeout 15m
+# For make faults, whose longest part takes over an hour on two cores.
+LONG_TEST = go test -count 1 -timeout 3h
 # Compiles tests in advance, so that no compiler runs beside those that depend on real time.
 COMPILE = $(LAZY_GC) go list -export -test -f '{{""}}'
 # The packages whose tests start clusters of real processes, and all others but controller and the simulation.
@@ -173,14 +175,14 @@ faults: deps build
 	$(if $(IMAGE),$(MAKE) kubernetes,@echo "make kubernetes is left out: it needs IMAGE and KUBECONFIG")
 
 faults-simulated: overlay
-	$(STATIC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves|OfRepeatedWrites)?$$' ./consistency/ordered/...
-	$(REPEATABLE) $(LAZY_GC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m ./test/sim
+	$(STATIC) ATTUNE_SIM_SEEDS=1000 $(LONG_TEST) -run 'TestSimulation(OfMoves|OfRepeatedWrites)?$$' ./consistency/ordered/...
+	$(REPEATABLE) $(LAZY_GC) ATTUNE_SIM_SEEDS=1000 $(LONG_TEST) ./test/sim
 
 faults-matrix:
-	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m -v ./test/faults/
+	$(STATIC) ATTUNE_FAULTS=long $(LONG_TEST) -v ./test/faults/
 
 faults-verify:
-	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m ./controller/...
+	$(STATIC) ATTUNE_FAULTS=long $(LONG_TEST) ./controller/...
 	$(MAKE) -o build verify
 
 # The simulation of whole clusters: see docs/design/simulation.md.
